@@ -140,7 +140,9 @@ impl Registry {
     #[boxed]
     pub async fn list(&self, subject: Option<&Subject>, with_deleted: bool) -> Result<Reply<Vec<Listed>>> {
         let mut request = Request::new("GET", &["schemas"]).with_flag("latestOnly", subject.is_none());
-        request.query.extend(subject.map(|subject| ("subjectPrefix".into(), subject.to_string())));
+        if let Some(subject) = subject {
+            request.query.push(("subjectPrefix".into(), subject.to_string()));
+        }
         let mut json = self.call(request.with_flag("deleted", with_deleted)).await?;
         if let (Some(subject), Some(versions)) = (subject, json.as_array_mut()) {
             versions.retain(|one| one["subject"] == subject.0);
@@ -229,11 +231,14 @@ impl Registry {
 fn setting(kind: &str, subject: Option<&Subject>, changes: &[(&str, Option<&str>)]) -> Request {
     let body: Value =
         changes.iter().filter_map(|&(name, value)| Some((name, value?.to_uppercase()))).collect();
-    let mut request = match body == json!({}) {
-        true => Request::new("GET", &[kind]).with_flag("defaultToGlobal", true),
-        false => Request::new("PUT", &[kind]).with_body(body),
+    let mut request = if body == json!({}) {
+        Request::new("GET", &[kind]).with_flag("defaultToGlobal", true)
+    } else {
+        Request::new("PUT", &[kind]).with_body(body)
     };
-    request.path.extend(subject.map(Subject::to_string));
+    if let Some(subject) = subject {
+        request.path.push(subject.to_string());
+    }
     request
 }
 

@@ -90,7 +90,8 @@ impl Registry {
     #[boxed]
     pub async fn export(&self, known: &Export) -> Result<Option<Export>> {
         if self.0.is_remote() {
-            return Ok(Some(self.read_subjects(known).await?).filter(|read| read != known));
+            let read = self.read_subjects(known).await?;
+            return Ok(if read == *known { None } else { Some(read) });
         }
         let mut request = Request::new("GET", &[COPY]);
         request.query.push(("unless".into(), known.revision.clone()));
@@ -140,11 +141,9 @@ impl Registry {
         let mut export = Export::default();
         for subjects in subjects.chunks(READS_MAX) {
             let reads = subjects.iter().map(|subject| async move {
-                (
-                    subject,
-                    self.read_versions(subject, known).await,
-                    self.found(&["config", subject], false).await,
-                )
+                let versions = self.read_versions(subject, known).await;
+                let config = self.found::<Value>(&["config", subject], false).await;
+                (subject, versions, config)
             });
             for (subject, versions, config) in join_all(reads).await {
                 for error in [versions.as_ref().err(), config.as_ref().err()].into_iter().flatten() {
@@ -154,9 +153,11 @@ impl Registry {
                     export.failures.push((subject.clone(), error.clone()));
                 }
                 export.versions.extend(versions.unwrap_or_else(|_| known.of_subject(subject).to_vec()));
-                export
-                    .configs
-                    .extend(config.ok().filter(Value::is_object).map(|config| (subject.clone(), config)));
+                if let Ok(config) = config
+                    && config.is_object()
+                {
+                    export.configs.insert(subject.clone(), config);
+                }
             }
         }
         export.numbering.highest = export.versions.iter().map(|one| one.id).max().unwrap_or(0);
@@ -178,10 +179,14 @@ impl Registry {
                 is_unchanged = version.zip(read.as_ref()).is_some_and(|(old, new)| old.id == new.id);
                 version = read;
             }
-            // The answer for an alias names another subject.
-            let subject = subject.to_owned();
-            let deleted = !live.contains(&number);
-            versions.extend(version.map(|version| Version { subject, deleted, ..version }));
+            if let Some(version) = version {
+                // Set the subject, because the answer for an alias names another one.
+                versions.push(Version {
+                    subject: subject.to_owned(),
+                    deleted: !live.contains(&number),
+                    ..version
+                });
+            }
         }
         versions.reverse();
         Ok(versions)

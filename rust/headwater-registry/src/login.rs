@@ -58,7 +58,10 @@ impl Routing {
     /// Returns the headers. Where a setting is missing, the extensions of the token apply.
     pub(crate) fn headers(&self, token: Option<&Token>) -> Headers {
         let extension = |name: &str| token?.extensions.get(name).cloned();
-        let cluster = self.cluster.clone().or(extension("logicalCluster").filter(|_| !self.is_inherited));
+        let mut cluster = self.cluster.clone();
+        if cluster.is_none() && !self.is_inherited {
+            cluster = extension("logicalCluster");
+        }
         let pool = self.pool.clone().or(extension("identityPoolId"));
         let headers = [("target-sr-cluster", cluster), ("confluent-identity-pool-id", pool)];
         headers.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
@@ -90,7 +93,9 @@ impl Login {
         };
         let mut tokens = cluster.for_registry(routing.is_inherited);
         let mut has_tokens = translate_source(&source, &mut given, token_callback.is_some())?;
-        tokens.token_callback = token_callback.or(tokens.token_callback.take());
+        if token_callback.is_some() {
+            tokens.token_callback = token_callback;
+        }
         let mut tls = SecuritySettings::default();
         for (name, value) in &given {
             let name =
@@ -110,7 +115,9 @@ impl Login {
             if is_for_tls {
                 tls.set(name, value);
             }
-            has_tokens |= is_for_tokens;
+            if is_for_tokens {
+                has_tokens = true;
+            }
         }
         let has_password = password.is_some() || (has_tokens && urls.contains('@'));
         if [has_password, fixed_token.is_some(), has_tokens].iter().filter(|is_set| **is_set).count() > 1 {
@@ -125,7 +132,11 @@ impl Login {
     pub(crate) fn tokens(&self, env: &Env, host: &str) -> Result<Option<Tokens>, Explanation> {
         let Some(settings) = &self.tokens else { return Ok(None) };
         let with_own_names = |text: &str| {
-            FOR_TOKENS.iter().fold(text.to_owned(), |text, (own, for_brokers)| text.replace(for_brokers, own))
+            let mut text = text.to_owned();
+            for (own, for_brokers) in FOR_TOKENS {
+                text = text.replace(for_brokers, own);
+            }
+            text
         };
         match Tokens::for_registry(env, settings, host, self.proxy.as_deref()) {
             Ok(tokens) => Ok(Some(tokens)),

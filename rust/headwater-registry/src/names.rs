@@ -71,8 +71,14 @@ impl FromStr for SchemaId {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let guid = u128::from_str_radix(&text.replace('-', ""), 16).ok().filter(|_| text.len() == 36);
-        let id = text.parse().ok().map(Self::Number).or(guid.map(|guid| Self::Guid(guid.to_be_bytes())));
-        id.ok_or_else(|| Code::BadRequest.error("expected a number or a GUID"))
+        if let Ok(number) = text.parse() {
+            return Ok(Self::Number(number));
+        }
+        if text.len() == 36
+            && let Ok(guid) = u128::from_str_radix(&text.replace('-', ""), 16)
+        {
+            return Ok(Self::Guid(guid.to_be_bytes()));
+        }
+        Code::BadRequest.fail("expected a number or a GUID")
     }
 }

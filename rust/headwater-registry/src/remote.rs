@@ -37,7 +37,8 @@ pub(crate) struct Remote {
 impl Remote {
     pub(crate) fn new(env: &Env, urls: &str, login: Login) -> Result<Self> {
         let invalid = |error: Explanation| Code::BadRequest.error(error.context("schema registry"));
-        let servers = urls.split(',').map(|url| {
+        let mut servers = Vec::new();
+        for url in urls.split(',') {
             let (scheme, rest) = url.trim().split_once("://").unwrap_or_default();
             let (authorization, rest) = match rest.rsplit_once('@') {
                 Some((user, rest)) => (Some(basic(&decoded(user))), rest),
@@ -47,11 +48,13 @@ impl Remote {
                 ("accept", format!("{MEDIA_TYPE}, application/json")),
                 ("content-type", MEDIA_TYPE.into()),
             ];
-            headers.extend(authorization.map(|value| ("authorization", value)));
-            Api::new(env, &format!("{scheme}://{rest}"), &login.tls, login.proxy.as_deref(), headers)
-                .map_err(|error| invalid(error.explain()))
-        });
-        let servers: Vec<Api> = servers.collect::<Result<_>>()?;
+            if let Some(value) = authorization {
+                headers.push(("authorization", value));
+            }
+            let api =
+                Api::new(env, &format!("{scheme}://{rest}"), &login.tls, login.proxy.as_deref(), headers);
+            servers.push(api.map_err(|error| invalid(error.explain()))?);
+        }
         let tokens = login.tokens(env, servers[0].host()).map_err(invalid)?;
         Ok(Self { env: env.clone(), servers, tokens, routing: login.routing, preferred: AtomicUsize::new(0) })
     }
@@ -74,7 +77,11 @@ impl Remote {
                                 "it rejected the token"
                                     .with_hint("check the issuer, audience, scope and expiry of the token"),
                             ),
-                        outcome => return outcome.inspect(|_| issued.accepted()),
+                        Err(error) => return Err(error),
+                        Ok(answer) => {
+                            issued.accepted();
+                            return Ok(answer);
+                        }
                     }
                 }
                 Ok(Err(error)) => error,
@@ -95,7 +102,7 @@ impl Remote {
     async fn call_servers(&self, request: &Request, headers: &Headers) -> Result<Value> {
         let first = self.preferred.load(Ordering::Relaxed);
         let count = self.servers.len();
-        // All other calls can be repeated safely.
+        // A repeated deletion of `latest` would delete another version. All other calls can be repeated safely.
         let is_repeatable =
             request.method != "DELETE" || request.path.last().is_none_or(|last| last != "latest");
         let attempts = if is_repeatable { count * PAUSES_MS.len() } else { 1 };

@@ -50,7 +50,9 @@ impl Request {
     /// Adds the parameter `name=true` if `is_set`.
     #[must_use]
     pub(crate) fn with_flag(mut self, name: &str, is_set: bool) -> Self {
-        self.query.extend(is_set.then(|| (name.into(), "true".into())));
+        if is_set {
+            self.query.push((name.into(), "true".into()));
+        }
         self
     }
 
@@ -74,16 +76,15 @@ impl Request {
 
     /// Returns the path and the query for a URL.
     pub(crate) fn target(&self) -> String {
-        let path = self.path.iter().map(|segment| format!("/{}", percent_encoded(segment)));
-        let query = self.query.iter().enumerate().map(|(index, (name, value))| {
-            format!(
-                "{}{}={}",
-                if index == 0 { '?' } else { '&' },
-                percent_encoded(name),
-                percent_encoded(value)
-            )
-        });
-        path.chain(query).collect()
+        let mut target = String::new();
+        for segment in &self.path {
+            target += &format!("/{}", percent_encoded(segment));
+        }
+        for (index, (name, value)) in self.query.iter().enumerate() {
+            let separator = if index == 0 { '?' } else { '&' };
+            target += &format!("{separator}{}={}", percent_encoded(name), percent_encoded(value));
+        }
+        target
     }
 }
 

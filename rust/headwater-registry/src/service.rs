@@ -53,15 +53,16 @@ impl Service {
                     outcome => outcome.map(|decision| decision.reply),
                 },
             };
-            Some(outcome.map_or_else(answer, |reply| (200, reply.to_string())))
+            match outcome {
+                Ok(reply) => Some((200, reply.to_string())),
+                Err(error) => Some(answer(error)),
+            }
         };
         // The wait for the turn counts too.
-        let late =
-            |_| {
-                Some(answer(Code::Timeout.error(
-                    format!("no result in {CALL_TIMEOUT:?}").with_hint("a change may still take effect"),
-                )))
-            };
+        let late = |_| {
+            let reason = format!("no result in {CALL_TIMEOUT:?}").with_hint("a change may still take effect");
+            Some(answer(Code::Timeout.error(reason)))
+        };
         Box::pin(async move { tokio::time::timeout(CALL_TIMEOUT, answering).await.unwrap_or_else(late) })
     }
 
@@ -101,10 +102,10 @@ fn parse((method, target, body): (&str, &str, &[u8])) -> Result<Request> {
     if target.len() > TARGET_BYTES_MAX || body.len() > BODY_BYTES_MAX {
         return too_large();
     }
-    match parse_json_within(body, BODY_MEMORY_BYTES_MAX)
-        .map_err(|error| Code::InvalidBody.error(error.to_string()))?
-    {
-        body if weight(&body) > USER_BYTES_MAX / 2 => too_large(),
-        body => Ok(Request::of_target(method, target).with_body(body)),
+    let body = parse_json_within(body, BODY_MEMORY_BYTES_MAX)
+        .map_err(|error| Code::InvalidBody.error(error.to_string()))?;
+    if weight(&body) > USER_BYTES_MAX / 2 {
+        return too_large();
     }
+    Ok(Request::of_target(method, target).with_body(body))
 }

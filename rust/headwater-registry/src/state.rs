@@ -73,7 +73,10 @@ impl State {
         (self.digest, key, value).hash(&mut hasher);
         self.digest = hasher.finish();
         let mut apply = || {
-            let value = value.filter(|value| !value.is_empty()).map_or(Ok(Value::Null), parse_json)?;
+            let value = match value {
+                Some(value) if !value.is_empty() => parse_json(value)?,
+                _ => Value::Null,
+            };
             let size = (!value.is_null()).then(|| key.len() + weight(&value));
             self.apply(offset, parse_json(key)?, value).map(|()| size)
         };
@@ -96,8 +99,8 @@ impl State {
             self.sizes.insert(key.to_vec(), (size, owner.to_owned()));
             self.bytes += size;
             let (count, bytes) = self.usage.entry(owner.to_owned()).or_default();
-            *count = *count + 1;
-            *bytes = *bytes + size;
+            *count += 1;
+            *bytes += size;
         }
     }
 
@@ -115,7 +118,7 @@ impl State {
         }
         match kind {
             Key::Schema { subject, version } if value.is_null() => {
-                drop(self.versions.remove(&(subject, version)))
+                self.versions.remove(&(subject, version));
             }
             Key::Schema { .. } => self.insert(Version::deserialize(value)?),
             Key::Config { subject } => set(&mut self.configs, subject, value),

@@ -361,11 +361,13 @@ fn batch(
     let mut builder = BatchBuilder::new(Compression::None);
     builder.set_producer(PRODUCER_ID, epoch, sequence);
     let owner = owner.map(|owner| RecordHeader { key: OWNER.as_bytes(), value: Some(owner.as_bytes()) });
-    let appended = records.iter().try_for_each(|(key, value)| {
+    let too_large = |error: &dyn std::fmt::Display| Code::TooLarge.error(error.to_string());
+    for (key, value) in records {
         let value = value.as_ref().map(|value| value.to_string().into_bytes());
-        builder.append(now_ms, Some(&key.encode()), value.as_deref(), owner.as_slice()).map(drop)
-    });
-    appended.and_then(|()| builder.finish()).map_err(|error| Code::TooLarge.error(error.to_string()))
+        let appended = builder.append(now_ms, Some(&key.encode()), value.as_deref(), owner.as_slice());
+        appended.map_err(|error| too_large(&error))?;
+    }
+    builder.finish().map_err(|error| too_large(&error))
 }
 
 fn partition() -> TopicPartition {

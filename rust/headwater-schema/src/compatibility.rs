@@ -32,9 +32,10 @@ pub struct Problem {
 impl Display for Problem {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { kind, path, description } = self;
-        match path.is_empty() {
-            true => write!(formatter, "the top-level value {description} ({kind})"),
-            false => write!(formatter, "`{path}` {description} ({kind})"),
+        if path.is_empty() {
+            write!(formatter, "the top-level value {description} ({kind})")
+        } else {
+            write!(formatter, "`{path}` {description} ({kind})")
         }
     }
 }

@@ -191,7 +191,8 @@ impl Schema {
     /// Returns why this schema cannot follow `old`. `is_lenient` assumes that JSON has no undeclared properties.
     pub fn problems(&self, old: &Self, direction: Direction, is_lenient: bool) -> Vec<Problem> {
         let mut report = Report::new(direction);
-        match if direction == Direction::Backward { (self, old) } else { (old, self) } {
+        let (reader, writer) = if direction == Direction::Backward { (self, old) } else { (old, self) };
+        match (reader, writer) {
             (Self::Avro(reader), Self::Avro(writer)) => avro::compare(reader, writer, &mut report),
             (Self::Protobuf(reader), Self::Protobuf(writer)) => {
                 protobuf::compare(reader, writer, &mut report)

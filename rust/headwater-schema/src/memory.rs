@@ -14,7 +14,7 @@ pub fn json_memory(json: &[u8]) -> usize {
     while let Some(byte) = bytes.next() {
         match byte {
             b'"' => {
-                total = total + 8;
+                total += 8;
                 is_in_string = !is_in_string;
             }
             b'\\' => _ = bytes.next(),

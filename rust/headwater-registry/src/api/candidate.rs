@@ -27,7 +27,9 @@ impl Call<'_> {
     }
 
     pub(super) fn candidate(&self, subject: &str) -> Result<Candidate> {
-        self.request.body["schemaType"].as_str().map(str::parse::<Format>).transpose()?;
+        if let Some(name) = self.request.body["schemaType"].as_str() {
+            name.parse::<Format>()?;
+        }
         let content = Content::deserialize(&self.request.body);
         let mut content =
             content.or_else(|error| Code::InvalidBody.fail(format_args!("invalid request: {error}")))?;

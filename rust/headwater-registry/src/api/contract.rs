@@ -78,7 +78,9 @@ fn merge(base: &mut Value, top: &Value) {
     match (base, top) {
         (_, Value::Null) => {}
         (Value::Object(base), Value::Object(top)) => {
-            top.iter().for_each(|(key, value)| merge(base.entry(key).or_insert(Value::Null), value));
+            for (key, value) in top {
+                merge(base.entry(key).or_insert(Value::Null), value);
+            }
         }
         (Value::Array(base), Value::Array(top)) => {
             // A rule replaces the one with the same name.

@@ -118,15 +118,15 @@ impl Call<'_> {
             None if precedence != Precedence::Target => (vec![stored], Imported::InPlace),
             Some(old) if old.id == new.id => {
                 let is_changed = old.deleted != new.deleted && yields(old);
-                (Vec::from_iter(is_changed.then_some(stored)), Imported::InPlace)
+                let records = if is_changed { vec![stored] } else { Vec::new() };
+                (records, Imported::InPlace)
             }
             Some(old) if yields(old) => {
                 let moved = self.aside(old)?;
-                let redirected = self.state.referring_to(old).map(|user| redirected(user, old, &moved));
-                (
-                    [moved.record(true)].into_iter().chain(redirected).chain([stored]).collect(),
-                    Imported::Replaced,
-                )
+                let mut records = vec![moved.record(true)];
+                records.extend(self.state.referring_to(old).map(|user| redirected(user, old, &moved)));
+                records.push(stored);
+                (records, Imported::Replaced)
             }
             _ if self.with_id(new.id).is_some() => (Vec::new(), Imported::OnlyId),
             _ => (vec![self.aside(new)?.record(true)], Imported::OnlyId),

@@ -28,7 +28,9 @@ impl Call<'_> {
             (false, true) => vec![(key, Some(json!({"subject": subject, "version": last})))],
         };
         self.check_writable(Some(subject))?;
-        versions.iter().try_for_each(|version| self.check_unreferenced(version, Some(subject)))?;
+        for version in &versions {
+            self.check_unreferenced(version, Some(subject))?;
+        }
         if is_permanent {
             records.extend(self.tombstones_of_settings(subject));
         }

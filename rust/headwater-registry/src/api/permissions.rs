@@ -34,7 +34,7 @@ impl Call<'_> {
     pub(super) fn may(&self, operation: Operation, subject: &str) -> bool {
         let Some(caller) = self.caller else { return true };
         let topic = topic_of(subject);
-        // An ACL for all topics includes `_schemas`, and must not override the exceptions from it.
+        // An ACL for all topics also matches `_schemas`. It must not grant access to a topic that another ACL denies.
         let may = |operation: Operation| {
             caller.may(operation, topic)
                 || (caller.may(operation, TOPIC) && !caller.is_denied(operation, topic))
@@ -44,7 +44,10 @@ impl Call<'_> {
     }
 
     pub(super) fn require(&self, operation: Operation, subject: &str) -> Result<()> {
-        let Some(caller) = self.caller.filter(|_| !self.may(operation, subject)) else { return Ok(()) };
+        let Some(caller) = self.caller else { return Ok(()) };
+        if self.may(operation, subject) {
+            return Ok(());
+        }
         let principal = caller.principal();
         let topic = topic_of(subject);
         caller.log_denial(operation, topic);
@@ -96,11 +99,11 @@ impl Call<'_> {
 
     /// Fails if the records do not fit into the caller's share. Deletions always fit.
     pub(super) fn check_share(&self, records: &[Record]) -> Result<()> {
-        let is_limited =
-            !records.is_empty() && self.request.method != "DELETE" && !self.may(AlterConfigs, TOPIC);
-        let Some(principal) = self.caller.filter(|_| is_limited).map(Caller::principal) else {
+        if records.is_empty() || self.request.method == "DELETE" || self.may(AlterConfigs, TOPIC) {
             return Ok(());
-        };
+        }
+        let Some(caller) = self.caller else { return Ok(()) };
+        let principal = caller.principal();
         let (count, bytes) = self.state.usage.get(principal).copied().unwrap_or_default();
         let added: usize = records.iter().filter_map(|(_, value)| value.as_ref()).map(weight).sum();
         if count >= USER_RECORDS_MAX || bytes + added > USER_BYTES_MAX {

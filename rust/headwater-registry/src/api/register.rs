@@ -28,9 +28,8 @@ impl Call<'_> {
         let candidate = self.candidate(subject)?;
         let all = self.matching(subject, &candidate, with_deleted)?;
         let found = all.iter().find(|one| self.is_as_sent(one));
-        self.describe(
-            found.or_else(|| all.iter().find(|one| candidate.has_contract_of(one))).ok_or_else(unknown)?,
-        )
+        let found = found.or_else(|| all.iter().find(|one| candidate.has_contract_of(one)));
+        self.describe(found.ok_or_else(unknown)?)
     }
 
     /// Compares with one version, or with those that a registration would be compared with.
@@ -57,9 +56,10 @@ impl Call<'_> {
             }
             outcome => outcome?,
         };
-        match self.request.flag("verbose") {
-            true => reply(json!({"is_compatible": messages.is_empty(), "messages": messages})),
-            false => reply(json!({"is_compatible": messages.is_empty()})),
+        if self.request.flag("verbose") {
+            reply(json!({"is_compatible": messages.is_empty(), "messages": messages}))
+        } else {
+            reply(json!({"is_compatible": messages.is_empty()}))
         }
     }
 
@@ -80,7 +80,10 @@ impl Call<'_> {
         self.check_writable(Some(subject))?;
         self.check_room()?;
         let next = successor(self.state.latest(subject, true).map_or(0, |latest| latest.version));
-        let number = requested.filter(|number| *number > 0).map_or(next.clone(), Ok)?;
+        let number = match requested {
+            Some(number @ 1..) => number,
+            _ => next.clone()?,
+        };
         match (id, is_import) {
             (Some(id), true) => self.check_import(subject, number, id, &candidate)?,
             (Some(_), false) => {
@@ -222,11 +225,14 @@ impl Call<'_> {
         Ok((requested.unwrap_or_else(|| self.next_id(&guid)), guid))
     }
 
-    /// One record with the highest id must not end all registrations. After it, ids come from a hash, which makes it
-    /// very unlikely that one of a permanently deleted schema is assigned again.
+    /// Returns the id of a new schema. If the highest possible id is in use, ids come from a hash, so that one such
+    /// record does not end all registrations. A hash is very unlikely to repeat the id of a permanently deleted schema.
     fn next_id(&self, guid: &str) -> i32 {
         let highest = self.state.max_id;
-        let next = self.state.series.as_ref().map_or(highest.checked_add(1), |series| series.after(highest));
+        let next = match &self.state.series {
+            Some(series) => series.after(highest),
+            None => highest.checked_add(1),
+        };
         next.unwrap_or_else(|| {
             let mut id = (u128::from_be_bytes(md5::compute(guid).0) >> 98) as i32 | 1 << 30;
             while self.state.all().any(|one| one.id == id) {
@@ -252,9 +258,8 @@ impl Call<'_> {
                 old.content.metadata["properties"][group] == new.content.metadata["properties"][group]
             });
         }
-        for Version { version, content, .. } in
-            earlier.iter().take(if level.ends_with("_TRANSITIVE") { usize::MAX } else { 1 })
-        {
+        let count = if level.ends_with("_TRANSITIVE") { usize::MAX } else { 1 };
+        for Version { version, content, .. } in earlier.iter().take(count) {
             self.check_awaited()?;
             let old = self.state.parse(content).or_else(|error| {
                 Code::InvalidSchema.fail(error.context(&format!("cannot compare with version {version}")))

@@ -36,7 +36,9 @@ impl Call<'_> {
     }
 
     pub(super) fn set_config(&self, scope: Scope) -> Result<Decision> {
-        scope.map(check_subject).transpose()?;
+        if let Some(subject) = scope {
+            check_subject(subject)?;
+        }
         let mut stored = Value::Object(own(&self.state.configs, scope).cloned().unwrap_or_default());
         let mut changes = Map::new();
         for (name, value) in self.request.body.as_object().into_iter().flatten() {
@@ -60,11 +62,10 @@ impl Call<'_> {
 
     pub(super) fn mode(&self, scope: Scope) -> &str {
         let mode = |scope| own(&self.state.modes, scope)?.get("mode")?.as_str();
-        mode(None)
-            .filter(|mode| *mode == "READONLY_OVERRIDE")
-            .or(mode(scope))
-            .or(mode(None))
-            .unwrap_or("READWRITE")
+        match mode(None) {
+            Some(global @ "READONLY_OVERRIDE") => global,
+            global => mode(scope).or(global).unwrap_or("READWRITE"),
+        }
     }
 
     pub(super) fn check_writable(&self, scope: Scope) -> Result<()> {
@@ -83,7 +84,9 @@ impl Call<'_> {
     }
 
     pub(super) fn set_mode(&self, scope: Scope) -> Result<Decision> {
-        scope.map(check_subject).transpose()?;
+        if let Some(subject) = scope {
+            check_subject(subject)?;
+        }
         if self.request.body.get("mode").is_some_and(Value::is_null) {
             return write(vec![(Key::Mode { subject: scope.map(str::to_owned) }, None)], json!({}));
         }
@@ -111,20 +114,24 @@ impl Call<'_> {
     }
 
     fn check_configured(&self, settings: &Settings, scope: Scope, code: Code, what: &str) -> Result<()> {
-        match scope.filter(|_| own(settings, scope).is_none() && !self.request.flag("defaultToGlobal")) {
-            Some(subject) => {
-                code.fail(format_args!("Subject '{subject}' does not have subject-level {what} configured"))
-            }
-            None => Ok(()),
+        if let Some(subject) = scope
+            && own(settings, scope).is_none()
+            && !self.request.flag("defaultToGlobal")
+        {
+            return code
+                .fail(format_args!("Subject '{subject}' does not have subject-level {what} configured"));
         }
+        Ok(())
     }
 }
 
 fn check_present(settings: &Settings, scope: Scope) -> Result<()> {
-    match scope.filter(|_| own(settings, scope).is_none()) {
-        Some(subject) => Code::UnknownSubject.fail(format_args!("Subject '{subject}' not found.")),
-        None => Ok(()),
+    if let Some(subject) = scope
+        && own(settings, scope).is_none()
+    {
+        return Code::UnknownSubject.fail(format_args!("Subject '{subject}' not found."));
     }
+    Ok(())
 }
 
 fn checked_setting(name: &str, value: &Value) -> Result<Value> {

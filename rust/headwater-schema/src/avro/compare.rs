@@ -12,7 +12,8 @@ const PATH_BYTES_PER_STEP: usize = 8;
 pub(crate) fn compare(reader: &Schema, writer: &Schema, report: &mut Report) {
     let mut comparison = Comparison { reader, writer, report, seen: BTreeSet::new(), open: VecDeque::new() };
     comparison.types(&reader.root, &writer.root, "");
-    while let Some((read, written, path)) = comparison.open.pop_front().filter(|_| comparison.report.spend(1))
+    while let Some((read, written, path)) = comparison.open.pop_front()
+        && comparison.report.spend(1)
     {
         comparison.definitions(&reader.named[read].definition, &writer.named[written].definition, &path);
     }
@@ -43,7 +44,11 @@ impl Comparison<'_> {
         let name = written.kind.name(&self.writer.named);
         match (&read.kind, &written.kind) {
             _ if !self.report.spend(1) => {}
-            (_, Kind::Union(branches)) => branches.iter().for_each(|branch| self.types(read, branch, path)),
+            (_, Kind::Union(branches)) => {
+                for branch in branches {
+                    self.types(read, branch, path);
+                }
+            }
             (Kind::Union(branches), _) => {
                 let fits = branches
                     .iter()
@@ -94,7 +99,7 @@ impl Comparison<'_> {
                 let read = &self.reader.named[*read];
                 let written = &self.writer.named[*written];
                 let steps = 1 + read.aliases.len() + (read.name.len() + written.name.len()) / 256;
-                self.report.spend(steps).then(|| fit_of_names(read, written))?
+                if self.report.spend(steps) { fit_of_names(read, written) } else { None }
             }
             (Long, Int)
             | (Float, Int | Long)

@@ -142,7 +142,9 @@ impl Parser {
 fn enumeration(json: &Value) -> Result<Definition> {
     required(json, "symbols")?;
     let symbols = strings(json, "symbols")?;
-    symbols.iter().try_for_each(|symbol| check_name(symbol))?;
+    for symbol in &symbols {
+        check_name(symbol)?;
+    }
     check_unique("symbol", symbols.iter().map(String::as_str))?;
     match json["default"].as_str().map(str::to_owned) {
         Some(default) if !symbols.contains(&default) => {
@@ -182,9 +184,12 @@ pub(super) fn check_name(name: &str) -> Result<()> {
     )
 }
 
-fn check_unique<'a>(what: &str, mut names: impl Iterator<Item = &'a str>) -> Result<()> {
+fn check_unique<'a>(what: &str, names: impl Iterator<Item = &'a str>) -> Result<()> {
     let mut seen = BTreeSet::new();
-    names
-        .find(|name| !seen.insert(*name))
-        .map_or(Ok(()), |name| invalid(format!("duplicate {what} `{name}`")))
+    for name in names {
+        if !seen.insert(name) {
+            return invalid(format!("duplicate {what} `{name}`"));
+        }
+    }
+    Ok(())
 }

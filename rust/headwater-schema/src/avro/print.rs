@@ -49,7 +49,9 @@ struct Printer<'a> {
 impl<'a> Printer<'a> {
     /// Prints the type in `text`, which appears inside the namespace `outer`.
     fn ty(&mut self, text: &'a str, outer: &str) -> String {
-        self.is_too_deep |= self.depth == DEPTH_MAX;
+        if self.depth == DEPTH_MAX {
+            self.is_too_deep = true;
+        }
         self.depth += 1;
         let members = members(text);
         let kind = string(&members, "type").unwrap_or_else(|| unquoted(text));
@@ -72,9 +74,14 @@ impl<'a> Printer<'a> {
     }
 
     fn unnamed(&mut self, members: Vec<(String, &'a str)>, child: Option<&str>, outer: &str) -> String {
-        in_order(members, UNNAMED_ORDER, |key, value| match Some(key) == child {
-            true => Some(self.ty(value, outer)),
-            false => (key == "type" || is_custom(key)).then(|| compact(value, false)),
+        in_order(members, UNNAMED_ORDER, |key, value| {
+            if Some(key) == child {
+                Some(self.ty(value, outer))
+            } else if key == "type" || is_custom(key) {
+                Some(compact(value, false))
+            } else {
+                None
+            }
         })
     }
 

@@ -12,10 +12,14 @@ const STEPS_MAX: usize = 2_000_000;
 pub(crate) fn validate(schema: &Schema) -> Result<(), InvalidSchema> {
     let mut defaults = Defaults { schema, steps: 0 };
     for named in &schema.named {
-        named.name.split('.').try_for_each(check_name).map_err(|error| error.within("type", &named.name))?;
+        for part in named.name.split('.') {
+            check_name(part).map_err(|error| error.within("type", &named.name))?;
+        }
         let Definition::Record(fields) = &named.definition else { continue };
         for field in fields {
-            if let Some(default) = field.default.as_ref().filter(|value| !defaults.fits(value, &field.ty)) {
+            if let Some(default) = &field.default
+                && !defaults.fits(default, &field.ty)
+            {
                 let problem =
                     if defaults.spend(0) { "does not fit its type" } else { "is too complex to check" };
                 return invalid(format!("field `{}`: the default {default} {problem}", field.name));
@@ -63,10 +67,9 @@ impl Defaults<'_> {
                     Definition::Record(fields) => {
                         value.is_object()
                             && self.spend(fields.len())
-                            && fields.iter().all(|field| {
-                                value
-                                    .get(&field.name)
-                                    .map_or(field.default.is_some(), |one| self.fits(one, &field.ty))
+                            && fields.iter().all(|field| match value.get(&field.name) {
+                                Some(one) => self.fits(one, &field.ty),
+                                None => field.default.is_some(),
                             })
                     }
                     Definition::Enum { .. } | Definition::Fixed(_) => value.is_string(),

@@ -23,9 +23,12 @@ impl Schema {
     pub fn check(&self, value: &Value, steps_left: &mut usize) -> Result<(), Explanation> {
         let mut checker = Checker { schema: self, steps_left, depth: 0, obstacle: None };
         let outcome = checker.check(self.root(), value);
-        checker.obstacle.map_or(outcome.map_err(Explanation::from), |what| {
-            Err(format!("cannot check {what}").with_hint("send the record with a Kafka client"))
-        })
+        match checker.obstacle {
+            Some(what) => {
+                Err(format!("cannot check {what}").with_hint("send the record with a Kafka client"))
+            }
+            None => outcome.map_err(Explanation::from),
+        }
     }
 }
 
@@ -47,7 +50,10 @@ impl<'a> Checker<'a> {
         if *self.steps_left == 0 || self.depth > DEPTH_MAX {
             self.obstacle = Some("so much".to_owned());
         }
-        self.obstacle.clone().map_or(Ok(()), Err)
+        match &self.obstacle {
+            Some(what) => Err(what.clone()),
+            None => Ok(()),
+        }
     }
 
     fn check(&mut self, node: Node<'a>, value: &Value) -> Outcome {
@@ -78,25 +84,36 @@ impl<'a> Checker<'a> {
         if node.get("$ref").is_some() {
             self.check(self.schema.target(node).ok_or("a `$ref` has no target")?, value)?;
         }
-        node.list("allOf").into_iter().flatten().try_for_each(|part| self.check(part, value))?;
-        for (keyword, most) in [("anyOf", usize::MAX), ("oneOf", 1)] {
-            let count = node
-                .list(keyword)
-                .map(|all| all.into_iter().filter(|one| self.check(*one, value).is_ok()).count());
-            require(count.is_none_or(|count| (1..=most).contains(&count)), keyword)?;
+        for part in node.list("allOf").unwrap_or_default() {
+            self.check(part, value)?;
         }
-        require(node.get("not").is_none_or(|not| self.check(not, value).is_err()), "not")?;
-        let branch = node
-            .get("if")
-            .and_then(|test| node.get(if self.check(test, value).is_ok() { "then" } else { "else" }));
-        branch.map_or(Ok(()), |branch| self.check(branch, value))?;
+        for (keyword, most) in [("anyOf", usize::MAX), ("oneOf", 1)] {
+            let Some(branches) = node.list(keyword) else { continue };
+            let mut count = 0;
+            for branch in branches {
+                if self.check(branch, value).is_ok() {
+                    count += 1;
+                }
+            }
+            require((1..=most).contains(&count), keyword)?;
+        }
+        if let Some(excluded) = node.get("not") {
+            require(self.check(excluded, value).is_err(), "not")?;
+        }
+        if let Some(test) = node.get("if") {
+            let keyword = if self.check(test, value).is_ok() { "then" } else { "else" };
+            if let Some(branch) = node.get(keyword) {
+                self.check(branch, value)?;
+            }
+        }
         match value {
             Value::Number(number) => check_number(node.value, number.as_f64().unwrap_or_default()),
             Value::String(text) => {
                 check_count(node, "Length", text.chars().count())?;
-                node.value["pattern"]
-                    .as_str()
-                    .map_or(Ok(()), |pattern| require(self.matches(pattern, text)?, "pattern"))
+                match node.value["pattern"].as_str() {
+                    Some(pattern) => require(self.matches(pattern, text)?, "pattern"),
+                    None => Ok(()),
+                }
             }
             Value::Array(items) => self.array(node, items),
             Value::Object(fields) => self.object(node, value, fields),
@@ -111,9 +128,14 @@ impl<'a> Checker<'a> {
             pattern.split(r"\\").map(|part| part.replace(r"\w", "[[:word:]]").replace(r"\d", "[0-9]"));
         let regex =
             RegexBuilder::new(&Vec::from_iter(parts).join(r"\\")).size_limit(PATTERN_BYTES_MAX).build();
-        regex
-            .map(|regex| regex.is_match(text))
-            .map_err(|_| self.obstacle.insert(format!("the pattern `{pattern:.100}`")).clone())
+        match regex {
+            Ok(regex) => Ok(regex.is_match(text)),
+            Err(_) => {
+                let what = format!("the pattern `{pattern:.100}`");
+                self.obstacle = Some(what.clone());
+                Err(what)
+            }
+        }
     }
 
     fn array(&mut self, node: Node<'a>, items: &[Value]) -> Outcome {
@@ -143,14 +165,22 @@ impl<'a> Checker<'a> {
             let under = |keyword| node.get(keyword)?.get(name);
             let mut own = Vec::from_iter(under("properties"));
             for (pattern, schema) in node.members("patternProperties") {
-                own.extend(self.matches(pattern, name)?.then_some(schema));
+                if self.matches(pattern, name)? {
+                    own.push(schema);
+                }
             }
-            own.extend(node.get("additionalProperties").filter(|_| own.is_empty()));
+            if own.is_empty()
+                && let Some(schema) = node.get("additionalProperties")
+            {
+                own.push(schema);
+            }
             let within = |reason| format!("`{name:.100}`: {reason}");
-            own.into_iter().try_for_each(|schema| self.check(schema, value)).map_err(within)?;
-            node.get("propertyNames")
-                .map_or(Ok(()), |names| self.check(names, &name.as_str().into()))
-                .map_err(within)?;
+            for schema in own {
+                self.check(schema, value).map_err(within)?;
+            }
+            if let Some(names) = node.get("propertyNames") {
+                self.check(names, &name.as_str().into()).map_err(within)?;
+            }
             for dependent in
                 ["dependencies", "dependentRequired", "dependentSchemas"].into_iter().filter_map(under)
             {

@@ -19,8 +19,16 @@ const DEPTH_MAX: usize = 150;
 type Pair = (*const Value, *const Value, Types);
 
 pub(crate) fn compare(reader: &Schema, writer: &Schema, is_lenient: bool, report: &mut Report) {
-    let (patterns, assumed, trail, depth) = Default::default();
-    let mut comparison = Comparison { reader, writer, report, is_lenient, patterns, assumed, trail, depth };
+    let mut comparison = Comparison {
+        reader,
+        writer,
+        report,
+        is_lenient,
+        patterns: BTreeMap::new(),
+        assumed: BTreeSet::new(),
+        trail: Vec::new(),
+        depth: 0,
+    };
     comparison.check(reader.root(), writer.root(), ALL, "");
 }
 
@@ -95,7 +103,11 @@ impl<'a> Comparison<'a> {
             if problems.is_empty() {
                 break;
             }
-            let others = self.attempt(|this| all.iter().for_each(|one| this.for_writer(*one, types, check)));
+            let others = self.attempt(|this| {
+                for one in &all {
+                    this.for_writer(*one, types, check);
+                }
+            });
             if others.is_empty() || detail(&others) >= detail(&problems) {
                 problems = others;
             }
@@ -185,7 +197,7 @@ impl<'a> Comparison<'a> {
                 && self.attempt(|this| this.check(condition, earlier, ALL, path)).is_empty()
         });
         for keyword in ["then", "else"] {
-            let earlier = written.get(keyword).filter(|_| is_same).unwrap_or(written);
+            let earlier = if is_same { written.get(keyword).unwrap_or(written) } else { written };
             self.check(read.get(keyword).unwrap_or(ANY), earlier, types, path);
         }
     }

@@ -116,9 +116,10 @@ impl Schema {
             _ if url.contains("://json-schema.org/") => return Some(ANY),
             _ => find(url).or_else(|| find(file_name(url)))?,
         };
-        let pointer = match fragment.is_empty() || fragment.starts_with('/') {
-            true => format!("{base}{}", percent_decode_str(fragment).decode_utf8_lossy()),
-            false => find(&format!("{document}#{fragment}"))?.1.to_owned(),
+        let pointer = if fragment.is_empty() || fragment.starts_with('/') {
+            format!("{base}{}", percent_decode_str(fragment).decode_utf8_lossy())
+        } else {
+            find(&format!("{document}#{fragment}"))?.1.to_owned()
         };
         Some(Node { value: self.documents.get(document)?.pointer(&pointer)?, document })
     }

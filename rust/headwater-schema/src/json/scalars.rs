@@ -101,9 +101,10 @@ pub(super) fn compare(read: &Value, written: &Value, types: Types, path: &str, r
         ("pattern", STRING, false, "PATTERN_ADDED", "PATTERN_CHANGED"),
         ("uniqueItems", ARRAY, read["uniqueItems"] == false, "UNIQUE_ITEMS_ADDED", "UNIQUE_ITEMS_ADDED"),
     ] {
-        let Some(read) = read.get(keyword).filter(|_| types & applies_to != 0 && !is_implied) else {
+        if types & applies_to == 0 || is_implied {
             continue;
-        };
+        }
+        let Some(read) = read.get(keyword) else { continue };
         match written.get(keyword) {
             Some(written) if written == read => {}
             Some(written) => report.differs(changed, path, read, format_args!("`{keyword}` {written}")),

@@ -28,16 +28,19 @@ pub(crate) fn compare(reader: &Schema, writer: &Schema, report: &mut Report) {
         }
     }
     let mut seen = BTreeSet::new();
-    while let Some((read, written)) = open.pop_front().filter(|_| report.spend(1)) {
+    while let Some((read, written)) = open.pop_front()
+        && report.spend(1)
+    {
         if !seen.insert([&read, &written].map(|one| one.full_name().to_owned())) {
             continue;
         }
         report.spend(read.fields().len() + written.fields().len());
         for field in written.fields() {
-            open.extend(
-                read.get_field(field.number())
-                    .and_then(|read| types(&read, &field, field.full_name(), report)),
-            );
+            if let Some(read) = read.get_field(field.number())
+                && let Some(pair) = types(&read, &field, field.full_name(), report)
+            {
+                open.push_back(pair);
+            }
         }
         required(&read, &written, report);
         oneofs(&read, &written, report);

@@ -111,13 +111,15 @@ impl Files {
 
     /// Returns the imported file with this name, or else the built-in one.
     fn find(&self, name: &str) -> Result<File, Error> {
-        match self.position(name).filter(|_| name != DESCRIPTOR) {
-            Some(index) => match BASE64_STANDARD.decode(self.texts[index].text.trim()) {
-                Ok(bytes) => self.decode(name, bytes),
-                Err(_) => self.parse(&self.texts[index], &self.texts[..index]),
-            },
-            None if self.opened.borrow().missing.contains(name) => File::from_source(name, ""),
-            None => match built_in::source(name) {
+        match self.position(name) {
+            Some(index) if name != DESCRIPTOR => {
+                match BASE64_STANDARD.decode(self.texts[index].text.trim()) {
+                    Ok(bytes) => self.decode(name, bytes),
+                    Err(_) => self.parse(&self.texts[index], &self.texts[..index]),
+                }
+            }
+            _ if self.opened.borrow().missing.contains(name) => File::from_source(name, ""),
+            _ => match built_in::source(name) {
                 Some(text) => File::from_source(name, &text),
                 None => GoogleFileResolver::new().open_file(name),
             },
@@ -164,7 +166,9 @@ impl Files {
         });
         // The types of a missing file may be in a reference with another name.
         if !missing.is_empty() {
-            earlier.iter().filter(|one| one.name != *name).for_each(|one| add_import(&mut file, &one.name));
+            for one in earlier.iter().filter(|one| one.name != *name) {
+                add_import(&mut file, &one.name);
+            }
         }
         opened.missing.extend(missing);
         Ok(File::from(FileDescriptorProto { source_code_info: positions, ..file }))
@@ -218,6 +222,9 @@ fn check_limits(
     } else if *range_checks > RANGE_CHECKS_MAX {
         Err("too many reserved numbers; join them into ranges".to_owned())
     } else {
-        children.into_iter().try_for_each(|child| check_limits(child, name_bytes, range_checks))
+        for child in children {
+            check_limits(child, name_bytes, range_checks)?;
+        }
+        Ok(())
     }
 }

@@ -46,13 +46,15 @@ impl Schema {
     /// Returns the message that the indexes before a serialized value select. No indexes select the first one.
     pub fn message(&self, indexes: &[i32]) -> Option<MessageDescriptor> {
         let (first, nested) = indexes.split_first().unwrap_or((&0, &[]));
-        nested.iter().try_fold(self.file.messages().nth(usize::try_from(*first).ok()?)?, |parent, index| {
+        let is_declared = |one: &MessageDescriptor| !one.is_map_entry();
+        let mut message = self.file.messages().nth(usize::try_from(*first).ok()?)?;
+        for index in nested {
             let index = usize::try_from(*index).ok()?;
-            let is_declared = |one: &MessageDescriptor| !one.is_map_entry();
             // Serializers that work from text do not count the messages that the compiler adds for maps.
-            let counting_all = parent.child_messages().nth(index).filter(is_declared);
-            counting_all.or_else(|| parent.child_messages().filter(is_declared).nth(index))
-        })
+            let counting_all = message.child_messages().nth(index).filter(is_declared);
+            message = counting_all.or_else(|| message.child_messages().filter(is_declared).nth(index))?;
+        }
+        Some(message)
     }
 
     /// Returns the file descriptor in base64.
@@ -88,11 +90,13 @@ fn check_groups(file: &FileDescriptor) -> Result<(), InvalidSchema> {
     let extensions = file.parent_pool().all_extensions().filter(|one| one.is_group());
     groups.extend(extensions.map(|one| (one.kind(), one.parent_message())));
     let mut seen = BTreeSet::new();
-    let are_valid = groups.iter().all(|(kind, parent)| {
-        kind.as_message()
-            .is_some_and(|group| group.parent_message() == *parent && seen.insert(group.full_name()))
-    });
-    if are_valid { Ok(()) } else { invalid("malformed group in the file descriptor") }
+    for (kind, parent) in &groups {
+        match kind.as_message() {
+            Some(group) if group.parent_message() == *parent && seen.insert(group.full_name()) => {}
+            _ => return invalid("malformed group in the file descriptor"),
+        }
+    }
+    Ok(())
 }
 
 /// Returns the values of a field, whether it is repeated or not.

@@ -109,9 +109,10 @@ impl Printer<'_> {
         let indexes: Vec<usize> =
             field.path().iter().skip(1).step_by(2).map(|index| *index as usize).collect();
         let [first, nested @ .., last] = &*indexes else { return None };
-        let top = self.written?.message_type.get(*first)?;
-        let parent =
-            nested.iter().try_fold(top, |parent: &DescriptorProto, index| parent.nested_type.get(*index))?;
+        let mut parent: &DescriptorProto = self.written?.message_type.get(*first)?;
+        for index in nested {
+            parent = parent.nested_type.get(*index)?;
+        }
         parent.field.get(*last)?.type_name.clone()
     }
 
@@ -163,16 +164,21 @@ impl Printer<'_> {
         kind: &Kind,
         mut options: Vec<String>,
     ) -> String {
-        options.extend(field.default_value.as_ref().map(|default| match kind {
-            Kind::String => format!("default = {}", quoted(default.as_bytes())),
-            Kind::Bytes => format!("default = \"{default}\""),
-            Kind::Float | Kind::Double if let Ok(number) = default.parse::<f64>() => {
-                format!("default = {}", float(number))
-            }
-            _ => format!("default = {default}"),
-        }));
-        let json_name = field.json_name.as_ref().filter(|name| **name != camel_case(field.name()));
-        options.extend(json_name.map(|name| format!("json_name = {}", quoted(name.as_bytes()))));
+        if let Some(default) = &field.default_value {
+            options.push(match kind {
+                Kind::String => format!("default = {}", quoted(default.as_bytes())),
+                Kind::Bytes => format!("default = \"{default}\""),
+                Kind::Float | Kind::Double if let Ok(number) = default.parse::<f64>() => {
+                    format!("default = {}", float(number))
+                }
+                _ => format!("default = {default}"),
+            });
+        }
+        if let Some(name) = &field.json_name
+            && *name != camel_case(field.name())
+        {
+            options.push(format!("json_name = {}", quoted(name.as_bytes())));
+        }
         let end = format!("= {}{}", field.number(), bracketed(&options));
         match kind {
             Kind::Message(group) if field.r#type() == Type::Group => {
@@ -323,8 +329,15 @@ pub(super) fn quoted(bytes: &[u8]) -> String {
 }
 
 fn camel_case(name: &str) -> String {
-    let pairs = name.chars().zip([' '].into_iter().chain(name.chars())).filter(|(one, _)| *one != '_');
-    pairs.map(|(one, before)| if before == '_' { one.to_ascii_uppercase() } else { one }).collect()
+    let mut text = String::new();
+    let mut follows_underscore = false;
+    for one in name.chars() {
+        if one != '_' {
+            text.push(if follows_underscore { one.to_ascii_uppercase() } else { one });
+        }
+        follows_underscore = one == '_';
+    }
+    text
 }
 
 fn block(head: &str, body: &str) -> String {
