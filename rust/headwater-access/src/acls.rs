@@ -134,11 +134,14 @@ impl Acls {
         // and shortens `rest` to the longest prefix that a smaller key could still match.
         let prefixed = std::iter::from_fn(move || {
             loop {
-                let (key, pattern) = prefixes?.get_prev(rest).filter(|_| !rest.is_empty())?;
+                if rest.is_empty() {
+                    return None;
+                }
+                let (key, pattern) = prefixes?.get_prev(rest)?;
                 let common = key.bytes().zip(rest.bytes()).take_while(|(one, other)| one == other).count();
                 let is_prefix = common == key.len();
-                rest = &rest
-                    [..rest.floor_char_boundary(if is_prefix { common.saturating_sub(1) } else { common })];
+                let end = if is_prefix { common.saturating_sub(1) } else { common };
+                rest = &rest[..rest.floor_char_boundary(end)];
                 if is_prefix {
                     return Some(pattern);
                 }

@@ -119,23 +119,23 @@ impl Access {
         match request {
             AccessRequest::CreateAcl(acl) => {
                 acl.check()?;
-                Ok(Vec::from_iter((!self.acls.contains(acl)).then(|| Change::AddAcl(acl.clone()))))
+                if self.acls.contains(acl) { Ok(Vec::new()) } else { Ok(vec![Change::AddAcl(acl.clone())]) }
             }
-            AccessRequest::DeleteAcls(filter) => Ok(self
-                .acls
-                .iter()
-                .filter(|acl| filter.matches(acl))
-                .cloned()
-                .map(Change::RemoveAcl)
-                .collect()),
+            AccessRequest::DeleteAcls(filter) => {
+                let matching = self.acls.iter().filter(|acl| filter.matches(acl));
+                Ok(matching.cloned().map(Change::RemoveAcl).collect())
+            }
             AccessRequest::AlterUser(user, mechanism, verifier) => {
                 Ok(vec![self.users.decide(user, *mechanism, verifier.as_ref())?])
             }
             AccessRequest::CreateFirstUsers(users) => {
-                let missing = users.iter().filter(|_| self.users.is_empty()).cloned();
-                Ok(missing
-                    .map(|(user, mechanism, verifier)| Change::User(user, mechanism, Some(verifier)))
-                    .collect())
+                let mut changes = Vec::new();
+                if self.users.is_empty() {
+                    for (user, mechanism, verifier) in users {
+                        changes.push(Change::User(user.clone(), *mechanism, Some(verifier.clone())));
+                    }
+                }
+                Ok(changes)
             }
             AccessRequest::AlterQuotas(entity, rates) => quotas::decide(entity, rates),
         }

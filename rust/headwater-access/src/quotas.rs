@@ -203,17 +203,17 @@ impl Quotas {
         }
         let forms = |part, name: &str| [Some((part, Some(name.to_owned()))), Some((part, None)), None];
         let clients = forms(EntityKind::ClientId, client_id);
-        forms(EntityKind::User, user).iter().find_map(|by_user| {
-            clients.iter().find_map(|by_client| {
+        for by_user in &forms(EntityKind::User, user) {
+            for by_client in &clients {
                 let entity = Entity(by_user.iter().chain(by_client).cloned().collect());
-                let user = by_user.as_ref().map(|_| user);
-                let client_id = by_client.as_ref().map(|_| client_id);
-                Some(Quota {
-                    per_second: self.get(&entity, kind)?,
-                    account: Account::Client(kind, user, client_id),
-                })
-            })
-        })
+                if let Some(per_second) = self.get(&entity, kind) {
+                    let user = by_user.is_some().then_some(user);
+                    let client_id = by_client.is_some().then_some(client_id);
+                    return Some(Quota { per_second, account: Account::Client(kind, user, client_id) });
+                }
+            }
+        }
+        None
     }
 
     /// Returns the quota for new connections from an address.
@@ -235,7 +235,9 @@ impl Quotas {
     pub(crate) fn set(&mut self, entity: &Entity, kind: QuotaKind, rate: Option<Rate>) {
         let mut rates = self.0.remove(entity).unwrap_or_default();
         rates.remove(&kind);
-        rates.extend(rate.map(|rate| (kind, rate)));
+        if let Some(rate) = rate {
+            rates.insert(kind, rate);
+        }
         if !rates.is_empty() {
             self.0.insert(entity.clone(), rates);
         }

@@ -58,7 +58,9 @@ impl Users {
     pub(crate) fn set(&mut self, user: &str, mechanism: i8, verifier: Option<Verifier>) {
         let mut verifiers = self.0.remove(user).unwrap_or_default();
         verifiers.remove(&mechanism);
-        verifiers.extend(verifier.map(|verifier| (mechanism, verifier)));
+        if let Some(verifier) = verifier {
+            verifiers.insert(mechanism, verifier);
+        }
         if !verifiers.is_empty() {
             self.0.insert(user.to_owned(), verifiers);
         }

@@ -39,7 +39,7 @@ async fn without_commits(admin: &Admin, ids: Vec<String>) -> Result<Vec<GroupLag
     for some in ids.chunks(CALLS_MAX / 2) {
         groups.extend(try_join_all(some.iter().map(|id| admin.group_positions(id.clone()))).await?);
     }
-    // The check of the partitions reports those whose offsets are unknown.
+    // Ignore the partitions whose offsets are unknown, because the check of the partitions reports them.
     admin.measure_lag(&*admin.client().refresh_all_metadata(CALL_TIMEOUT).await?, &mut groups).await?;
     groups.retain(|group| group.partitions.values().any(PartitionLag::lacks_commit));
     Ok(groups)

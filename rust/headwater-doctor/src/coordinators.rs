@@ -59,9 +59,15 @@ pub(crate) async fn check(
         OF_GROUPS.check(admin, health, defaults),
         OF_TRANSACTIONS.check(admin, health, defaults)
     );
-    let [groups, transactions] =
-        [groups, transactions].map(|outcome| outcome.map(|found| findings.extend(found)));
-    groups.and(transactions)
+    let mut outcome = Ok(());
+    for checked in [groups, transactions] {
+        match checked {
+            Ok(Some(finding)) => findings.push(finding),
+            Err(error) if outcome.is_ok() => outcome = Err(error),
+            _ => {}
+        }
+    }
+    outcome
 }
 
 impl Coordinator {

@@ -28,7 +28,12 @@ pub(crate) async fn check(
     let mut all = Vec::new();
     for (node, answer) in join_all(serving(health).map(ask)).await {
         all.extend(answer.iter().flatten().cloned());
-        outcome = outcome.and(answer.and_then(|directories| check_node(health, node, directories, findings)));
+        let checked = match answer {
+            Ok(directories) => check_node(health, node, directories, findings),
+            Err(error) => Err(error),
+        };
+        // Keep the first error, but check the other nodes too.
+        outcome = outcome.and(checked);
     }
     check_holds(&all, findings);
     outcome
@@ -67,7 +72,7 @@ fn check_node(
             let place = format!("the data directory {path} of node {node}");
             let (severity, state) =
                 if usable < FULL_BYTES { (Error, "full") } else { (Warning, "almost full") };
-            // Both are changes of the metadata, which need the quorum and room on the disk.
+            // Shorter retention and moves both change the metadata, which needs the quorum and room on the disk.
             let others = match serving(health).count() {
                 _ if health.controller.is_none() || (usable < FULL_BYTES && !has_reserve) => "",
                 1 => ", or lower `retention.ms` or `retention.bytes` of large topics",

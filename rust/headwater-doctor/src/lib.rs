@@ -127,14 +127,16 @@ impl Report {
     }
 
     fn add_outcome(&mut self, check: &'static str, mut findings: Findings, outcome: Result<(), ClientError>) {
-        findings.extend(outcome.err().map(|error| {
-            let remedy = match error.is_authorization() {
-                true => "log in as a user who may `describe` the cluster, groups and transactional ids, `read` topics, \
-                         and `describe-configs` topics, share groups and the cluster",
-                false => "solve the other problems, and check again",
+        if let Err(error) = outcome {
+            let remedy = if error.is_authorization() {
+                "log in as a user who may `describe` the cluster, groups and transactional ids, `read` topics, \
+                 and `describe-configs` topics, share groups and the cluster"
+            } else {
+                "solve the other problems, and check again"
             };
-            Severity::Warning.finding("incomplete", format!("the check of {check} is incomplete: {error}"), remedy)
-        }));
+            let problem = format!("the check of {check} is incomplete: {error}");
+            findings.push(Severity::Warning.finding("incomplete", problem, remedy));
+        }
         self.add(check, findings);
     }
 }
@@ -162,13 +164,14 @@ pub async fn examine(admin: &Admin, options: &Options) -> Report {
     }
     let mut of_disks = Findings::new();
     let disks = disks::check(admin, &health, &mut of_disks).await;
-    // That needs `describe` on the cluster. Without it, brokers also leave groups out of their lists.
+    // The check of disks needs `describe` on the cluster. Without it, brokers also leave groups out of their lists.
     let may_hide_groups = disks.as_ref().is_err_and(ClientError::is_authorization);
     report.add_outcome("disks", of_disks, disks);
     if health.controller.is_none() {
         return report;
     }
-    let (mut of_coordinators, mut of_settings, mut of_commits) = Default::default();
+    let mut of_coordinators = Findings::new();
+    let mut of_settings = Findings::new();
     let defaults = settings::Defaults::read(admin, &health).await;
     let (coordinators, settings) = tokio::join!(
         coordinators::check(admin, &health, defaults.as_ref().ok(), &mut of_coordinators),
@@ -179,8 +182,12 @@ pub async fn examine(admin: &Admin, options: &Options) -> Report {
     let copies = mirrors::check(admin, options.now_ms, &mut report).await;
     let skips_groups = may_hide_groups && admin.list_groups().await.is_ok_and(|groups| groups.is_empty());
     let observes = !skips_groups && !options.observe.is_zero();
+    let mut of_commits = Findings::new();
+    let mut of_rebalances = Findings::new();
+    let mut of_retention = Findings::new();
+    let mut of_queues = Findings::new();
+    let mut of_transactions = Findings::new();
     let commits = observes.then(|| commits::check(admin, options.observe, &mut of_commits));
-    let (mut of_rebalances, mut of_retention, mut of_queues, mut of_transactions) = Default::default();
     let rebalances = observes.then(|| rebalances::check(admin, options.observe, &mut of_rebalances));
     let (rebalances, commits, retention, queues, transactions) = tokio::join!(
         OptionFuture::from(rebalances),
@@ -240,7 +247,9 @@ async fn offsets(
 ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
     let mut offsets = BTreeMap::new();
     for (partition, outcome) in admin.list_offsets(&specs.collect(), isolation).await? {
-        offsets.extend(outcome?.map(|found| (partition, found.offset)));
+        if let Some(found) = outcome? {
+            offsets.insert(partition, found.offset);
+        }
     }
     Ok(offsets)
 }

@@ -99,7 +99,10 @@ fn advertised_address(node: &NodeHealth) -> Finding {
 
 /// Checks the metadata quorum and each node.
 pub(crate) fn states(health: &ClusterHealth) -> Findings {
-    let mut findings = Findings::from_iter(health.controller.is_none().then(|| no_quorum(health)));
+    let mut findings = Findings::new();
+    if health.controller.is_none() {
+        findings.push(no_quorum(health));
+    }
     for node in &health.nodes {
         let name = node.name();
         let address = &node.address;
@@ -129,11 +132,9 @@ pub(crate) fn states(health: &ClusterHealth) -> Findings {
                 "remove it from the bootstrap servers, or clients will use either cluster at random",
             )),
         };
-        findings.extend(
-            explained.map(|(kind, state, remedy)| {
-                Warning.finding(kind, format!("{name} {state}{detail}"), remedy)
-            }),
-        );
+        if let Some((kind, state, remedy)) = explained {
+            findings.push(Warning.finding(kind, format!("{name} {state}{detail}"), remedy));
+        }
         findings.extend(node.problems.iter().map(|problem| {
             Warning.finding(
                 "node_problem",
@@ -145,7 +146,8 @@ pub(crate) fn states(health: &ClusterHealth) -> Findings {
     findings
 }
 
-/// Replicas only move with a quorum, from a leader, and to a node that has none of that partition yet.
+/// Returns what to do about a node that is down. Its replicas can only move with a quorum, from a leader, and to a node
+/// that has no replica of that partition yet.
 fn remedy_for_down(health: &ClusterHealth, node: &NodeHealth) -> &'static str {
     let is_own = |one: &&PartitionHealth| node.id.is_some_and(|id| one.replicas.contains(&id));
     if health.controller.is_none() || health.leaderless.iter().any(|one| is_own(&one)) {

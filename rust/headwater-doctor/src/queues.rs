@@ -33,10 +33,16 @@ pub(crate) async fn check(
     if groups.is_empty() {
         return Ok(());
     }
-    findings.extend(defaults.and_then(|defaults| state_topic(health, defaults)));
-    for some in groups.chunks(CALLS_MAX / 2).filter(|_| is_headwater(health)) {
-        let described = try_join_all(some.iter().map(|id| admin.group_positions(id.clone()))).await?;
-        findings.extend(described.iter().filter_map(|group| given_up(group, now_ms)));
+    if let Some(defaults) = defaults
+        && let Some(finding) = state_topic(health, defaults)
+    {
+        findings.push(finding);
+    }
+    if is_headwater(health) {
+        for some in groups.chunks(CALLS_MAX / 2) {
+            let described = try_join_all(some.iter().map(|id| admin.group_positions(id.clone()))).await?;
+            findings.extend(described.iter().filter_map(|group| given_up(group, now_ms)));
+        }
     }
     let groups = Vec::from_iter(groups.into_iter().map(ConfigResource::Group));
     for (resource, entries) in admin.describe_configs(&groups).await? {
@@ -67,11 +73,12 @@ fn given_up(group: &GroupLag, now_ms: i64) -> Option<Finding> {
     ];
     let remedies =
         Vec::from_iter(remedies.into_iter().filter_map(|(count, text)| (count > 0).then_some(text)));
-    (counts.total() > 0 && counts.last_at_ms? > now_ms - REPORTED_MS).then(|| {
-        let problem =
-            format!("share group {id} has given up {}: {counts}", counted(counts.total() as usize, "record"));
-        Warning.finding("given_up", problem, remedies.join("; "))
-    })
+    if counts.total() <= 0 || counts.last_at_ms? <= now_ms - REPORTED_MS {
+        return None;
+    }
+    let problem =
+        format!("share group {id} has given up {}: {counts}", counted(counts.total() as usize, "record"));
+    Some(Warning.finding("given_up", problem, remedies.join("; ")))
 }
 
 fn state_topic(health: &ClusterHealth, defaults: &Defaults) -> Option<Finding> {

@@ -35,8 +35,12 @@ impl History {
     }
 
     fn add(&mut self, sample: Sample) {
-        self.rebalances += usize::from(self.last.is_some() && self.last != sample);
-        self.was_ever_stable |= sample.is_some();
+        if self.last.is_some() && self.last != sample {
+            self.rebalances += 1;
+        }
+        if sample.is_some() {
+            self.was_ever_stable = true;
+        }
         self.last = sample;
     }
 }
@@ -61,10 +65,8 @@ pub(crate) async fn check(
         }
         histories.extend(samples.into_iter().map(|(group, first)| (group, History::new(first))));
     }
-    if let Ok(outcome) =
-        tokio::time::timeout(RECONCILE_MAX.saturating_sub(observe), await_reconciling(admin, &mut histories))
-            .await
-    {
+    let reconciling = await_reconciling(admin, &mut histories);
+    if let Ok(outcome) = tokio::time::timeout(RECONCILE_MAX.saturating_sub(observe), reconciling).await {
         outcome?;
     }
     for (group, History { rebalances, was_ever_stable, .. }) in histories {
@@ -97,8 +99,12 @@ async fn await_reconciling(
         for group in admin.list_groups().await? {
             let Some(history) = histories.get_mut(&group.group_id) else { continue };
             let state = group.state.as_str();
-            history.was_ever_stable |= !REBALANCING.contains(&state);
-            is_waiting |= !history.was_ever_stable && matches!(state, "Assigning" | "Reconciling");
+            if !REBALANCING.contains(&state) {
+                history.was_ever_stable = true;
+            }
+            if !history.was_ever_stable && matches!(state, "Assigning" | "Reconciling") {
+                is_waiting = true;
+            }
         }
         if !is_waiting {
             return Ok(());

@@ -33,14 +33,14 @@ pub(crate) async fn check(
         let is_ahead =
             |(partition, position): &(_, &i64)| ends.get(*partition).is_some_and(|end| *position > end);
         let ahead = named(positions.iter().filter(is_ahead).map(|(partition, _)| partition));
-        findings.extend((!ahead.is_empty()).then(|| {
-            Warning.finding(
+        if !ahead.is_empty() {
+            findings.push(Warning.finding(
                 "offset_after_end",
                 format!("group {} has committed an offset after the end of {ahead}", group.group_id),
                 "stop its consumers and run `headwater group reset`, or it can skip new records. \
                  The log may have lost records, or a wrong offset was committed",
-            )
-        }));
+            ));
+        }
     }
     let young = first_young_offsets(admin, &ends, now_ms).await;
     let is_behind =
@@ -51,9 +51,10 @@ pub(crate) async fn check(
     let positions = committed(admin, &behind, &led).await?;
     let topics =
         BTreeSet::from_iter(positions.iter().flat_map(Offsets::keys).map(|partition| &*partition.topic));
-    let waits_for = match topics.is_empty() {
-        true => BTreeMap::new(),
-        false => admin.topic_setting(&Vec::from_iter(topics), RETENTION_GROUPS).await?,
+    let waits_for = if topics.is_empty() {
+        BTreeMap::new()
+    } else {
+        admin.topic_setting(&Vec::from_iter(topics), RETENTION_GROUPS).await?
     };
     for (group, positions) in behind.iter().zip(positions) {
         let id = &group.group_id;

@@ -33,8 +33,10 @@ pub(crate) async fn check(
 ) -> Result<(), ClientError> {
     let nodes = health.nodes.iter().filter(|node| node.id.is_some()).count();
     let factor = defaults.as_ref().ok().and_then(|defaults| defaults.count("default.replication.factor"));
-    findings.extend(factor.filter(|factor| *factor > nodes).map(|factor| {
-        Warning.finding(
+    if let Some(factor) = factor
+        && factor > nodes
+    {
+        findings.push(Warning.finding(
             "default_replication_factor",
             format!(
                 "topics cannot be created automatically or with default settings: `default.replication.factor` is \
@@ -42,8 +44,8 @@ pub(crate) async fn check(
                 counted(nodes, "node")
             ),
             format!("set `default.replication.factor={nodes}` in the settings file of each node and restart it, or add nodes"),
-        )
-    }));
+        ));
+    }
     // Headwater limits the minimum to the number of replicas, and its own defaults rely on that.
     if !is_headwater(health) {
         check_min_isr(admin, findings).await?;
@@ -59,8 +61,8 @@ async fn check_min_isr(admin: &Admin, findings: &mut Findings) -> Result<(), Cli
         let replicas = metadata.topic(topic)?.partitions.iter().map(|one| one.replicas.len()).min()?;
         (replicas < minimum.parse().ok()?).then_some((topic, replicas))
     }));
-    findings.extend(short.first().map(|(topic, replicas)| {
-        Warning.finding(
+    if let Some((topic, replicas)) = short.first() {
+        findings.push(Warning.finding(
             "min_isr_above_replicas",
             format!(
                 "`min.insync.replicas` is higher than the number of replicas in {}. Older versions of Kafka reject all \
@@ -68,7 +70,7 @@ async fn check_min_isr(admin: &Admin, findings: &mut Findings) -> Result<(), Cli
                 named(short.iter().map(|(topic, _)| topic))
             ),
             format!("lower it for each topic, as in `headwater config alter --topic {topic} --config min.insync.replicas={replicas}`"),
-        )
-    }));
+        ));
+    }
     Ok(())
 }

@@ -49,7 +49,9 @@ impl Origin {
             if origin.is_growing
                 && let Some(known) = stored.iter().find(|known| known.topic_id == origin.topic_id)
             {
-                origin.ends.iter_mut().for_each(|(partition, end)| *end = known.end(*partition).max(*end));
+                for (partition, end) in &mut origin.ends {
+                    *end = known.end(*partition).max(*end);
+                }
             }
             origins.push(origin);
         }
@@ -62,7 +64,9 @@ impl Origin {
         for (partition, offsets) in &self.gaps {
             // After its promotion, the copy has its own records where the source may have a gap.
             let end = if source.is_growing { offsets.end } else { offsets.end.min(source.end(*partition)) };
-            gaps.extend((offsets.start < end).then_some((*partition, offsets.start..end)));
+            if offsets.start < end {
+                gaps.push((*partition, offsets.start..end));
+            }
         }
         gaps.sort_unstable_by_key(|(partition, offsets)| (*partition, offsets.start, offsets.end));
         gaps.dedup();

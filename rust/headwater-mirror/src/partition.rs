@@ -168,15 +168,21 @@ impl MirrorPartition {
 
     /// Returns the first offset from `offset` on that must be copied: it is neither below the start nor in a gap.
     pub fn next_needed(&self, offset: i64) -> i64 {
-        let skip = |next, gap: &Gap| if gap.offsets.contains(&next) { gap.offsets.end } else { next };
-        self.gaps.iter().fold(offset.max(self.start.unwrap_or(0)), skip)
+        let mut next = offset.max(self.start.unwrap_or(0));
+        for gap in &self.gaps {
+            if gap.offsets.contains(&next) {
+                next = gap.offsets.end;
+            }
+        }
+        next
     }
 
     /// Returns whether a gap may begin at `offset`.
     pub fn has_gap_from(&self, offset: i64) -> bool {
-        let merged = self.gaps.first().filter(|_| self.has_merged_gaps);
-        merged.is_some_and(|gap| gap.offsets.contains(&offset))
-            || self.gaps.iter().any(|gap| gap.offsets.start == offset)
+        if self.has_merged_gaps && self.gaps.first().is_some_and(|merged| merged.offsets.contains(&offset)) {
+            return true;
+        }
+        self.gaps.iter().any(|gap| gap.offsets.start == offset)
     }
 
     /// Applies a change that arrived at `now_ms`.
@@ -195,8 +201,9 @@ impl MirrorPartition {
                 self.epochs.drain(..self.epochs.len().saturating_sub(EPOCHS_MAX));
             }
             PartitionChange::Progress { source_end, caught_up_ms, forgotten } => {
-                self.report =
-                    (source_end >= 0).then_some(Report { source_end, time_ms: now_ms }).or(self.report);
+                if source_end >= 0 {
+                    self.report = Some(Report { source_end, time_ms: now_ms });
+                }
                 self.caught_up_ms = caught_up_ms.or(self.caught_up_ms);
                 self.forgotten = forgotten;
             }
