@@ -103,10 +103,12 @@ fn main() -> ExitCode {
 
 fn run(options: &Options) -> Result<serde_json::Value> {
     let groups = groups(options)?;
-    let connections = groups
-        .iter()
-        .flat_map(|group| (0..options.connections.get()).map(|_| Connection::open(group)))
-        .collect::<Result<Vec<_>>>()?;
+    let mut connections = Vec::new();
+    for group in &groups {
+        for _ in 0..options.connections.get() {
+            connections.push(Connection::open(group)?);
+        }
+    }
     let pause_max = Duration::try_from_secs_f64(2.0 * options.pause_ms / 1e3)?;
 
     let duration = Duration::try_from_secs_f64(options.seconds)?;
@@ -115,14 +117,12 @@ fn run(options: &Options) -> Result<serde_json::Value> {
     let requests = AtomicU64::new(0);
     let may_send = || started.elapsed() < duration && requests.fetch_add(1, Ordering::Relaxed) < requests_max;
     let results = std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..)
-            .zip(connections)
-            .map(|(seed, connection)| {
-                let mut random = SmallRng::seed_from_u64(seed);
-                let pause = move || std::thread::sleep(pause_max.mul_f64(random.random()));
-                scope.spawn(move || connection.send_while(may_send, pause))
-            })
-            .collect();
+        let mut threads = Vec::new();
+        for (seed, connection) in (0..).zip(connections) {
+            let mut random = SmallRng::seed_from_u64(seed);
+            let pause = move || std::thread::sleep(pause_max.mul_f64(random.random()));
+            threads.push(scope.spawn(move || connection.send_while(may_send, pause)));
+        }
         threads
             .into_iter()
             .map(|thread| thread.join().expect("a connection panicked"))
@@ -178,12 +178,12 @@ fn encode_requests(options: &Options, partitions: &[i32]) -> Result<Vec<Vec<u8>>
     let topic = TopicProduceData { name: (&options.topic).into(), partition_data, ..Default::default() };
     let timeout_ms = i32::try_from(TIMEOUT.as_millis())?;
     let request = ProduceRequest { transactional_id: None, acks: -1, timeout_ms, topic_data: vec![topic] };
-    (0..options.in_flight.get())
-        .map(|id| {
-            let body = frame::encode_request(&request, VERSION, id.into(), Some("load".into()))?.into_bytes();
-            Ok([&frame::length_prefix(body.len())?[..], &body].concat())
-        })
-        .collect()
+    let mut frames = Vec::new();
+    for id in 0..options.in_flight.get() {
+        let body = frame::encode_request(&request, VERSION, id.into(), Some("load".into()))?.into_bytes();
+        frames.push([&frame::length_prefix(body.len())?[..], &body].concat());
+    }
+    Ok(frames)
 }
 
 /// Checks that the batches of each partition follow each other without gaps or overlaps.
@@ -261,7 +261,7 @@ impl<'a> Connection<'a> {
 
     /// Reads the response to the request `id`, and returns its partitions in order.
     fn receive(&mut self, id: usize) -> Result<Vec<PartitionProduceResponse>> {
-        // Small requests that replace the responses of one read are sent with one write.
+        // Flush only when no response is buffered, so that the requests that follow one read are sent with one write.
         if self.reader.buffer().is_empty() {
             self.writer.flush()?;
         }

@@ -31,7 +31,10 @@ impl Explanation {
 
     /// Splits a line that a broker or another server has sent. Never use this for a text from this process.
     pub fn received(line: &str) -> Self {
-        split_line(line).map_or_else(|| line.into(), |(message, hint)| message.with_hint(hint))
+        match split_line(line) {
+            Some((message, hint)) => message.with_hint(hint),
+            None => line.into(),
+        }
     }
 
     /// Returns what went wrong.

@@ -58,7 +58,9 @@ pub fn boxed(options: TokenStream, function: TokenStream) -> TokenStream {
     }
     let lifetime: Lifetime = parse_quote!('future);
     let mut arguments = Arguments { lifetime: &lifetime, names: Vec::new() };
-    sig.inputs.iter_mut().for_each(|input| arguments.visit_fn_arg_mut(input));
+    for input in &mut sig.inputs {
+        arguments.visit_fn_arg_mut(input);
+    }
     let output = match &sig.output {
         ReturnType::Default => quote!(()),
         ReturnType::Type(_, output) => quote!(#output),

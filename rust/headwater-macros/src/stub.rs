@@ -48,15 +48,20 @@ impl Definition {
             match char {
                 _ if depth == 0 => break,
                 '(' if depth == 1 => {}
-                ',' if is_outermost => (is_annotation, ()) = (false, parameters.push(String::new())),
-                ':' | ' ' if is_outermost => is_annotation |= char == ':',
+                ',' if is_outermost => {
+                    is_annotation = false;
+                    parameters.push(String::new());
+                }
+                ':' if is_outermost => is_annotation = true,
+                ' ' if is_outermost => {}
                 _ => {
-                    is_annotation &= !(is_outermost && char == '=');
-                    parameters
-                        .last_mut()
-                        .into_iter()
-                        .filter(|_| !is_annotation)
-                        .for_each(|last| last.push(char));
+                    // A default value follows the annotation, and is kept.
+                    if is_outermost && char == '=' {
+                        is_annotation = false;
+                    }
+                    if !is_annotation && let Some(last) = parameters.last_mut() {
+                        last.push(char);
+                    }
                 }
             }
         }
@@ -85,14 +90,18 @@ pub(crate) fn document(stub: &str, item: &mut Item) -> Result<(), Error> {
             for field in &mut fields.named {
                 let property =
                     field.ident.as_ref().and_then(|name| Definition::find(&class.body, &name.to_string()));
-                property.iter().for_each(|property| set_docstring(&mut field.attrs, property));
+                if let Some(property) = &property {
+                    set_docstring(&mut field.attrs, property);
+                }
             }
         }
-        Item::Impl(methods) => methods.items.iter_mut().for_each(|item| {
-            if let ImplItem::Fn(method) = item {
-                document_method(&class, method);
+        Item::Impl(methods) => {
+            for item in &mut methods.items {
+                if let ImplItem::Fn(method) = item {
+                    document_method(&class, method);
+                }
             }
-        }),
+        }
         _ => {}
     }
     Ok(())

@@ -98,7 +98,9 @@ impl Writer {
             1 => chunks.remove(0),
             _ => {
                 let mut whole = BytesMut::with_capacity(length);
-                chunks.iter().for_each(|chunk| whole.extend_from_slice(chunk));
+                for chunk in &chunks {
+                    whole.extend_from_slice(chunk);
+                }
                 whole.freeze()
             }
         }
@@ -287,7 +289,10 @@ impl Writer {
         list: Option<&[T]>,
     ) -> Result<(), EncodeError> {
         self.put_length(flexible, list.map(<[T]>::len))?;
-        list.unwrap_or_default().iter().try_for_each(|element| element.encode(self, version))
+        for element in list.unwrap_or_default() {
+            element.encode(self, version)?;
+        }
+        Ok(())
     }
 
     pub(crate) fn put_structs<T: Part>(
@@ -322,7 +327,9 @@ impl Writer {
         self.put_unsigned_varint(number);
         let size = content.len();
         self.put_unsigned_varint(u32::try_from(size).map_err(|_| EncodeError::TooLong(size))?);
-        content.into_chunks().iter().for_each(|chunk| self.put_raw(chunk));
+        for chunk in &content.into_chunks() {
+            self.put_raw(chunk);
+        }
         Ok(())
     }
 }
@@ -333,7 +340,9 @@ macro_rules! lists {
             $(
                 pub(crate) fn $nullable(&mut self, flexible: bool, list: Option<&[$kind]>) -> Result<(), EncodeError> {
                     self.put_length(flexible, list.map(<[_]>::len))?;
-                    list.unwrap_or_default().iter().for_each(|value| self.$put(*value));
+                    for value in list.unwrap_or_default() {
+                        self.$put(*value);
+                    }
                     Ok(())
                 }
 
@@ -358,7 +367,10 @@ impl Writer {
         list: Option<&[crate::Str]>,
     ) -> Result<(), EncodeError> {
         self.put_length(flexible, list.map(<[_]>::len))?;
-        list.unwrap_or_default().iter().try_for_each(|text| self.put_string(flexible, text))
+        for text in list.unwrap_or_default() {
+            self.put_string(flexible, text)?;
+        }
+        Ok(())
     }
 
     pub(crate) fn put_strings(&mut self, flexible: bool, list: &[crate::Str]) -> Result<(), EncodeError> {
