@@ -17,7 +17,8 @@ import sys, headwater, pyarrow as pa
 from headwater import lake
 
 folder, format, case = sys.argv[1:]
-table, is_current = f"{{folder}}/table", case == "current state"
+table = f"{{folder}}/table"
+is_current = case == "current state"
 with headwater.Broker(f"{{folder}}/data") as broker:
     for round in range(1 if case == "one export" else 2):
         with headwater.Producer(broker) as producer:

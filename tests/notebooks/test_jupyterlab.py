@@ -42,7 +42,8 @@ CELLS = {
 import random, threading, time, headwater, pandas as pd
 broker = headwater.Broker()
 headwater.Admin(broker).create_topic("orders", partitions=3)
-draw, shops = random.Random(1), ["oslo", "rome", "lima", "kyiv", "bonn", "pune"]
+draw = random.Random(1)
+shops = ["oslo", "rome", "lima", "kyiv", "bonn", "pune"]
 items = ["tea", "bread", "apples", "cheese"]
 rows = [(draw.choice(shops), draw.choice(items), draw.randrange(100, 2000) / 100) for _ in range(5000)]
 orders = pd.DataFrame(rows, columns=["shop", "item", "price"])

@@ -26,7 +26,9 @@ QUERY = """\
     from pathlib import Path
     from support.spark.session import local_session
 
-    work, bootstrap, topic = Path(sys.argv[1]), sys.argv[2], sys.argv[3]
+    work = Path(sys.argv[1])
+    bootstrap = sys.argv[2]
+    topic = sys.argv[3]
     spark = local_session(work / "spark", quick=True)
     # Small batches, so that there are many moments to kill the query.
     options = {"startingOffsets": "earliest", "includeHeaders": "true", "maxOffsetsPerTrigger": "12"}

@@ -110,7 +110,8 @@ fn assert_event(decoding: Decoding, value: Vec<u8>, mut expected: Value) {
     assert_same(&Cell::Object(row.fields), &expected);
     let decoding = Decoding { envelope: Some(Envelope::Debezium), ..decoding };
     let table = scan(&[Some(value)], &TableOptions { decoding, ..options(ALL_RECORDS, None) }).unwrap();
-    (expected["__op"], expected["__source_ts_ms"]) = (json!("c"), Value::Null);
+    expected["__op"] = json!("c");
+    expected["__source_ts_ms"] = Value::Null;
     assert_eq!(table.rows, [expected]);
 }
 

@@ -66,7 +66,8 @@ fn a_transaction_is_aborted_by_a_marker_in_a_later_segment() {
     sim::run(0, |env| async move {
         let (_, mut writer) = start(&env).await;
         let mut all = plain(24);
-        (all[1], all[20]) = (batch(1, 1, Some(7)), marker(20, 7, false));
+        all[1] = batch(1, 1, Some(7));
+        all[20] = marker(20, 7, false);
         rounds(&mut writer, &all).await;
         let mut reader = writer.backup().reader(writer.state().logs(TOPIC).remove(0));
         assert_eq!(reader.read(0..1).await.unwrap().aborted[0].first_offset, 1);
