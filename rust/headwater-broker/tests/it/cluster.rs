@@ -412,7 +412,9 @@ fn errors_of_produce_and_fetch_name_the_leader() {
         let cluster = Cluster::found(&env).await;
         cluster.create_topic().await;
         let leader = cluster.wait_for_leader(0).await;
-        let mut client = Client::memory(cluster.broker((leader + 1) % 3)).await;
+        let follower = cluster.broker((leader + 1) % 3);
+        until("the follower knows the topic", async || follower.partition_count(TOPIC).is_some()).await;
+        let mut client = Client::memory(follower).await;
         let expected = (cluster.broker(leader).node_id(), cluster.machines[leader].env.ip().to_string());
 
         let produced = client.call(&produce_request(TOPIC, 0, batch(&["a"]), -1), 12).await;

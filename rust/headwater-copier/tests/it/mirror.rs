@@ -139,8 +139,9 @@ fn an_offline_topic_does_not_hold_back_the_groups_of_others() {
         sites.source.lose_topic("scratch").await;
         sleep(Duration::from_secs(20)).await;
         sites.source.commit("g", "t", 0, 5).await;
-        sleep(Duration::from_secs(20)).await;
-        assert_eq!(sites.target.committed("g", "t", 0).await, Some(5));
+        // A call that began before the topic went offline takes a minute to time out.
+        let is_copied = async || sites.target.committed("g", "t", 0).await == Some(5);
+        sim::until_within(Duration::from_secs(70), "the new offset is copied", is_copied).await;
         let stopped = async || {
             status(&sites.target.admin, &Selection::of(&["t"])).await.unwrap().remove(0).stopped_topics
         };

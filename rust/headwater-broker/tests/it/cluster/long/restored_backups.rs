@@ -103,8 +103,14 @@ impl Cluster {
         assert_eq!(found.values().map(Vec::len).collect::<Vec<_>>(), [count; PARTITIONS as usize]);
     }
 
+    /// Creates the topic `other`, with its only replica on this machine.
     async fn create_other_topic(&self, index: usize) {
-        create_topic(&mut Client::memory(self.broker(index)).await, "other", 1, &[]).await;
+        let mut request = topic_request("other", -1, &[]);
+        request.topics[0].replication_factor = -1;
+        request.topics[0].assignments.resize_with(1, Default::default);
+        request.topics[0].assignments[0].broker_ids = self.node_ids([index]);
+        let response = Client::memory(self.broker(index)).await.call(&request, 7).await;
+        assert_eq!(response.topics[0].error_code, 0, "{:?}", response.topics[0].error_message);
     }
 
     /// Creates the topic with replicas on these machines only.
