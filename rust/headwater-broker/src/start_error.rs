@@ -137,7 +137,7 @@ fn directory_hint(error: &OpenDirError) -> &'static str {
         OpenDirError::Lock(LockError::Held { .. }) => STOP_OTHER,
         OpenDirError::Lock(LockError::Io { source, .. }) => io_hint(source),
         OpenDirError::Foreign { what: "node.id", .. } => {
-            "start without `--node-id` and the setting `node.id`, or choose the directory of that node with `--data`"
+            "set `--node-id` to the id of this directory, or choose another directory with `--data`"
         }
         OpenDirError::Foreign { .. } => "choose another directory with `--data`",
         OpenDirError::Malformed { .. } | OpenDirError::Storage(StorageError::Damaged(_)) => REPLACE,

@@ -158,8 +158,7 @@ fn remedy_for_down(health: &ClusterHealth, node: &NodeHealth) -> &'static str {
         .filter(is_own)
         .any(|one| one.replicas.len() > serving(health).count())
     {
-        "start it; its log says why it has stopped. If it is gone for good, add a node, move the replicas there, and \
-         unregister the old one"
+        "start it; its log says why it has stopped. If it is gone for good, start a new machine with its `--node-id`"
     } else {
         "start it; its log says why it has stopped. If it is gone for good, move its replicas to other nodes and \
          unregister it"
