@@ -84,7 +84,8 @@ const DATA_LEFT_OUT: [(&str, &str); 19] = [
 ];
 
 /// Tagged fields that only Headwater has. Kafka's clients skip them.
-const OURS: [(&str, &str); 12] = [
+const OURS: [(&str, &str); 13] = [
+    ("DescribeLogDirsResponse.results", "holds"),
     ("DescribeShareGroupOffsetsResponse.groups.topics.partitions", "given_up"),
     ("ShareFetchRequest", "is_busy"),
     ("ShareFetchResponse", "retries"),
