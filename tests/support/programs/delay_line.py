@@ -38,7 +38,10 @@ def forward(source: socket.socket, target: socket.socket, delay: float) -> None:
     def send() -> None:
         while True:
             due, frame = frames.get()
-            time.sleep(max(0, due - time.monotonic()))
+            remaining = due - time.monotonic()
+            # Even `sleep(0)` takes about 50 microseconds, which would limit the frames per second.
+            if remaining > 0:
+                time.sleep(remaining)
             target.send(frame)
 
     for work in (receive, send):
