@@ -328,7 +328,8 @@ impl ReplicaState {
                 next.push(*id);
             }
         }
-        // Nobody resigns or is demoted while followers join, because new members can change how many replicas are needed.
+        // Postpone resignations and demotions while a follower joins the ISR, because a new member can change the
+        // required number of replicas.
         if next.len() == staying {
             let mut remove_unless_needed = |leaving: i32| {
                 if next.len() > self.members.needed {
