@@ -13,6 +13,7 @@ use headwater_record::Uuid;
 use headwater_security::budget::user_at;
 use headwater_security::{Audit, Certificates};
 
+use super::rejected::RejectedBatches;
 use crate::budgets::Usage;
 use crate::security::Security;
 use crate::security::identity::{ANONYMOUS, Identity};
@@ -86,6 +87,8 @@ pub(crate) struct ConnectionContext {
     pub(crate) idle_max: Mutex<Option<Duration>>,
     /// Whether the last response to a fetch had a throttle time.
     pub(crate) was_fetch_throttled: AtomicBool,
+    /// The batches that idempotent producers must send again.
+    pub(crate) rejected_batches: Mutex<RejectedBatches>,
 }
 
 impl ConnectionContext {
@@ -109,6 +112,7 @@ impl ConnectionContext {
             is_monitor: AtomicBool::new(false),
             idle_max: Mutex::default(),
             was_fetch_throttled: AtomicBool::new(false),
+            rejected_batches: Mutex::default(),
         }
     }
 

@@ -5,5 +5,5 @@
 pub(crate) mod authorize;
 pub(crate) mod call;
 pub(crate) mod context;
-
+pub(crate) mod rejected;
 pub(crate) mod reply;

@@ -263,6 +263,27 @@ async fn idempotent_producers_are_deduplicated_and_stay_in_sequence() {
 }
 
 #[tokio::test]
+async fn the_batches_after_a_rejected_one_get_its_retriable_error_once() {
+    let server = Server::start().await;
+    let mut client = server.tcp().await;
+    let id = client.call(&init_producer(), 4).await.producer_id;
+    let rejected = produce(&mut client, "t", 0, sequenced(id, 0, &["a", "b"])).await;
+    assert_eq!(code_of(&rejected), ErrorCode::UnknownTopicOrPartition);
+    create_topic(&mut client, "t", 1, &[]).await;
+    create_topic(&mut client, "other", 1, &[]).await;
+    produce_ok(&mut client, "other", 0, sequenced(id, 2, &["x"])).await;
+    for sequence in [2, 3] {
+        let later = produce(&mut client, "t", 0, sequenced(id, sequence, &["c"])).await;
+        assert_eq!(code_of(&later), ErrorCode::UnknownTopicOrPartition);
+    }
+
+    assert_eq!(produce_ok(&mut client, "t", 0, sequenced(id, 0, &["a", "b"])).await, 0);
+    let gap = produce(&mut client, "t", 0, sequenced(id, 3, &["d"])).await;
+    assert_eq!(code_of(&gap), ErrorCode::OutOfOrderSequenceNumber);
+    assert_eq!(produce_ok(&mut client, "t", 0, sequenced(id, 2, &["c"])).await, 2);
+}
+
+#[tokio::test]
 async fn pipelined_requests_are_answered_in_order_and_append_in_order() {
     let server = Server::start().await;
     for mut client in [server.tcp().await, server.memory().await] {

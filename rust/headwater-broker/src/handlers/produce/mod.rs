@@ -45,6 +45,7 @@ use crate::partition::{Acks, LocalPartitions, Partition, PartitionTable, WriteEr
 use crate::request::authorize::{Operation, Resource, authorize, is_allowed};
 use crate::request::call::Call;
 use crate::request::context::{Order, RequestContext};
+use crate::request::rejected::Sequences;
 use crate::request::reply::{HandlerError, Reply};
 use crate::server::quotas::QuotaUsage;
 
@@ -67,6 +68,14 @@ struct ProduceParams {
     acks: Acks,
     transactional_id: Option<Str>,
     now_ms: i64,
+}
+
+/// The part of a request for one partition.
+struct Entry {
+    target: Target,
+    /// `None` unless the producer is idempotent.
+    sequences: Option<Sequences>,
+    write: Result<Write, Rejection>,
 }
 
 /// A batch and the partition that it is sent to.
@@ -115,18 +124,29 @@ pub(crate) async fn handle(mut call: Call, request: ProduceRequest, parts: &Part
     // Names are copied out of the request's buffer, so that its records can be modified in place.
     let transactional_id = request.transactional_id.map(|id| id.detach());
     let params = ProduceParams { acks, transactional_id, now_ms: parts.env.time_range().latest_ms };
-    let mut writes = find_partitions(&call.context, parts.partitions, request.topic_data, &valid);
+    let mut entries = find_partitions(&call.context, parts.partitions, request.topic_data, &valid);
     let order = (!has_response).then(|| call.order.clone());
     let _hold = order.as_ref().map(Order::hold_readers);
 
     // No waiting before the last append, except to join a transaction or to check a batch on the blocking pool. The
     // connection's next request is then held back.
-    join_transaction(&call, parts.transactions, &params, &mut writes).await;
-    let mut written = Vec::with_capacity(writes.len());
-    for (index, (target, write)) in (1..).zip(writes) {
+    join_transaction(&call, parts.transactions, &params, &mut entries).await;
+    let connection = call.context.connection.clone();
+    let rejected = &connection.rejected_batches;
+    let mut written = Vec::with_capacity(entries.len());
+    for (index, Entry { target, sequences, mut write }) in (1..).zip(entries) {
         if index % BATCHES_PER_TURN == 0 {
             let _hold = call.order.hold();
             tokio::task::yield_now().await;
+        }
+        let earlier_error = sequences.and_then(|batch| rejected.lock().take_error(&target, batch));
+        if let Some(code) = earlier_error
+            && write.is_ok()
+        {
+            write = Err(Rejection::new(
+                code,
+                "the batch before this one was rejected, and must be sent again first",
+            ));
         }
         let outcome = match write {
             Ok(write) => {
@@ -141,6 +161,9 @@ pub(crate) async fn handle(mut call: Call, request: ProduceRequest, parts: &Part
             Err(rejection) => Err(rejection),
         };
         if let Err(rejection) = &outcome {
+            if let Some(batch) = sequences {
+                rejected.lock().insert(&target, batch, rejection.code);
+            }
             kept += rejection.bytes_in_memory();
             call.keep(kept)?;
         }
@@ -193,9 +216,9 @@ fn find_partitions(
     partitions: &LocalPartitions,
     topics: Vec<TopicProduceData>,
     valid: &Result<(), Rejection>,
-) -> Vec<(Target, Result<Write, Rejection>)> {
+) -> Vec<Entry> {
     let table = partitions.table();
-    let mut writes = Vec::new();
+    let mut entries = Vec::new();
     for topic in topics {
         let name = topic.name.detach();
         let allowed = valid.clone().and_then(|()| allowed_topic(context, &table, &name, topic.topic_id));
@@ -204,10 +227,12 @@ fn find_partitions(
             let find = |name| partitions.led_in(&table, name, data.index).map_err(error_codes::unavailable);
             let found = allowed.clone().and_then(|name| Ok(find(name)?));
             let records = data.records.unwrap_or_default();
-            writes.push((target, found.map(|partition| Write { partition, records, confirmed: None })));
+            let sequences = Sequences::of(&records);
+            let write = found.map(|partition| Write { partition, records, confirmed: None });
+            entries.push(Entry { target, sequences, write });
         }
     }
-    writes
+    entries
 }
 
 /// Returns the name of a topic, if the client may write to it.
@@ -239,13 +264,14 @@ async fn join_transaction(
     call: &Call,
     transactions: &TransactionCoordinator,
     params: &ProduceParams,
-    writes: &mut [(Target, Result<Write, Rejection>)],
+    entries: &mut [Entry],
 ) {
     let Some(id) = params.transactional_id.as_deref() else { return };
-    if writes.len() <= 1 {
+    if entries.len() <= 1 {
         return;
     }
-    let mut found: Vec<&mut Write> = writes.iter_mut().filter_map(|(_, write)| write.as_mut().ok()).collect();
+    let mut found: Vec<&mut Write> =
+        entries.iter_mut().filter_map(|entry| entry.write.as_mut().ok()).collect();
     let batches = found.iter().map(|write| (&*write.partition, &write.records[..])).collect();
     for (index, confirmed) in transaction::join(call, transactions, id, batches).await {
         found[index].confirmed = Some(confirmed);

@@ -23,6 +23,7 @@ use crate::request::context::RequestContext;
 const LEADER_HINTS_SINCE: i16 = 10;
 
 /// A partition as given in the request.
+#[derive(Hash)]
 pub(super) struct Target {
     /// Empty if the topic is given by id.
     pub(super) topic: Str,
@@ -34,7 +35,7 @@ pub(super) struct Target {
 /// Why a batch was not stored, as the producer sees it.
 #[derive(Debug, Clone)]
 pub(super) struct Rejection {
-    code: ErrorCode,
+    pub(super) code: ErrorCode,
     message: Cow<'static, str>,
     /// The invalid records of the batch, if only some are.
     records: Vec<BatchIndexAndErrorMessage>,

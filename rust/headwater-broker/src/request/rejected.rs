@@ -1,0 +1,78 @@
+//! Keeps the batches of an idempotent producer in order after one of them was rejected with a retriable error.
+//!
+//! A producer has several batches in flight, and the cause of an error can end between two of them, as when this broker
+//! becomes the leader. The log would then reject the later batch as out of order. librdkafka reacts with a new epoch,
+//! which duplicates the batches that the old leader has stored. If the log does not know the producer yet, it would even
+//! accept the later batch, and then never the earlier one.
+//!
+//! So the batch that directly follows a rejected one gets the same error. Its retry is always checked by the log.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use headwater_protocol::ErrorCode;
+use headwater_record::BatchHeader;
+
+/// The most rejections that a connection remembers. Only the newest matter, and one per producer and partition.
+const REJECTIONS_MAX: usize = 1024;
+
+/// The producer of a batch, and its sequence numbers.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Sequences {
+    producer_id: i64,
+    producer_epoch: i16,
+    first: i32,
+    last: i32,
+}
+
+impl Sequences {
+    /// Returns `None` unless this is a batch of an idempotent producer.
+    pub(crate) fn of(batch: &[u8]) -> Option<Sequences> {
+        let header = BatchHeader::parse(batch).ok().filter(BatchHeader::has_producer_id)?;
+        Some(Sequences {
+            producer_id: header.producer_id,
+            producer_epoch: header.producer_epoch,
+            first: header.base_sequence,
+            last: header.last_sequence(),
+        })
+    }
+
+    /// Returns a hash, because the client chooses the size of a topic's name. A collision only causes a retry.
+    fn key(&self, partition: impl Hash) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (partition, self.producer_id, self.producer_epoch).hash(&mut hasher);
+        hasher.finish()
+    }
+}
+
+/// The last batch of each producer and partition on one connection, if it was rejected with a retriable error.
+#[derive(Default)]
+pub(crate) struct RejectedBatches(BTreeMap<u64, RejectedBatch>);
+
+struct RejectedBatch {
+    next_sequence: i32,
+    code: ErrorCode,
+}
+
+impl RejectedBatches {
+    /// Returns the error of the batch before this one, if that was rejected and has not been sent again.
+    pub(crate) fn take_error(&mut self, partition: impl Hash, batch: Sequences) -> Option<ErrorCode> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let earlier = self.0.remove(&batch.key(partition))?;
+        (earlier.next_sequence == batch.first).then_some(earlier.code)
+    }
+
+    /// Notes that a batch was not appended.
+    pub(crate) fn insert(&mut self, partition: impl Hash, batch: Sequences, code: ErrorCode) {
+        if !code.is_retriable() {
+            return;
+        }
+        if self.0.len() >= REJECTIONS_MAX {
+            self.0.pop_first();
+        }
+        let next_sequence = batch.last.checked_add(1).unwrap_or(0);
+        self.0.insert(batch.key(partition), RejectedBatch { next_sequence, code });
+    }
+}
