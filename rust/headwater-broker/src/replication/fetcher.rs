@@ -88,7 +88,6 @@ impl Fetcher {
         followed: watch::Receiver<Followed>,
         flushed: Arc<Notify>,
     ) -> Self {
-        let reports = Arc::<FlushReports>::default();
         Fetcher {
             leader,
             followed,
@@ -98,8 +97,8 @@ impl Fetcher {
             backoff_until: BTreeMap::new(),
             full: BTreeMap::new(),
             flushed,
-            flows: Flows::new(context.clone(), reports.clone()),
-            reports,
+            reports: Arc::default(),
+            flows: Flows::new(context.clone()),
             conflicts: Conflicts::new(context.clone(), leader),
             context,
         }
@@ -155,7 +154,7 @@ impl Fetcher {
         self.to_check.extend(self.full.keys());
         self.backoff_until.retain(|_, until| *until > now);
         self.full.retain(|_, until| *until > now);
-        self.flows.forget_flushed(&self.followed.borrow());
+        self.flows.refresh(&self.followed.borrow(), &self.reports);
         let bytes_max = self.context.config.int("replica.fetch.max.bytes");
         let to_check = std::mem::take(&mut self.to_check);
         let mut check = |key: &Key, partition: &Partition| {

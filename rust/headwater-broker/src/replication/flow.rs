@@ -13,25 +13,23 @@ use crate::partition::{Flow, Partition};
 /// Chooses the [`Flow`] for the partitions of one leader.
 pub(super) struct Flows {
     context: Arc<ReplicationContext>,
-    reports: Arc<FlushReports>,
+    /// Whether the leader gets flush reports, as of the last [`Flows::refresh`].
+    can_report: bool,
     /// Partitions whose flush took too long to wait for. They are left out until it ends, because each response with
     /// their records would delay the other partitions again.
     overdue: BTreeSet<Key>,
 }
 
 impl Flows {
-    pub(super) fn new(context: Arc<ReplicationContext>, reports: Arc<FlushReports>) -> Self {
-        Flows { context, reports, overdue: BTreeSet::new() }
+    pub(super) fn new(context: Arc<ReplicationContext>) -> Self {
+        Flows { context, can_report: false, overdue: BTreeSet::new() }
     }
 
     /// Returns how early a partition may be fetched.
     pub(super) fn allowed(&self, key: &Key, partition: &Partition) -> Flow {
-        let cluster = &self.context.cluster;
-        let can_report = cluster.controller.image().level() >= METADATA_LEVEL_FLUSH_REPORTS
-            && !self.reports.has_failed_recently(self.context.env.now());
         // A follower outside the ISR has caught up when it has flushed what the leader had at its previous fetch. If it
         // fetched during its flushes, it would always be behind.
-        if can_report && cluster.is_in_sync(partition.id()) && !self.overdue.contains(key) {
+        if self.can_report && self.context.cluster.is_in_sync(partition.id()) && !self.overdue.contains(key) {
             Flow::WhileFlushing
         } else {
             Flow::AfterFlush
@@ -43,8 +41,10 @@ impl Flows {
         self.overdue.insert(key);
     }
 
-    /// Forgets the overdue partitions that were flushed since, or are no longer followed.
-    pub(super) fn forget_flushed(&mut self, followed: &Followed) {
+    /// Prepares the next request. Forgets the overdue partitions that were flushed since, or are no longer followed.
+    pub(super) fn refresh(&mut self, followed: &Followed, reports: &FlushReports) {
+        self.can_report = self.context.cluster.controller.image().level() >= METADATA_LEVEL_FLUSH_REPORTS
+            && !reports.has_failed_recently(self.context.env.now());
         let is_flushing = |partition: &Arc<Partition>| partition.waits_for_flush(Flow::AfterFlush);
         self.overdue.retain(|key| followed.get(key).is_some_and(is_flushing));
     }

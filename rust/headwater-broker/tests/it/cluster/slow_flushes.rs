@@ -23,13 +23,17 @@ struct Slow {
 
 impl Slow {
     async fn start(env: &SimEnv) -> Slow {
+        Slow::with_flush_time(env, FLUSH_TIME).await
+    }
+
+    async fn with_flush_time(env: &SimEnv, flush_time: Duration) -> Slow {
         let cluster = Cluster::found(env).await;
         cluster.create_topic_with(1).await;
         produce_soon(&cluster.producer(&env.new_machine()), 0).await;
         wait_for_full_isrs(&cluster).await;
         let leader = cluster.wait_for_leader(0).await;
         let followers = [(leader + 1) % 3, (leader + 2) % 3];
-        followers.iter().for_each(|index| cluster.machines[*index].env.set_disk_delay(FLUSH_TIME));
+        followers.iter().for_each(|index| cluster.machines[*index].env.set_disk_delay(flush_time));
         let mut client = Client::memory(cluster.broker(leader)).await;
         for _ in 0..10 {
             produce_ok(&mut client, TOPIC, 0, batch(&["a"])).await;
@@ -67,6 +71,26 @@ fn a_follower_receives_a_limited_amount_during_a_flush_and_does_not_count_for_it
         machine.set_disk_hangs(false);
         sleep(Duration::from_secs(1)).await;
         assert_eq!(leader.high_watermark(), committed + 12);
+    });
+}
+
+#[test]
+fn a_fetcher_waits_only_once_for_a_flush_that_is_stuck() {
+    sim::run(1, |env| async move {
+        // After a fast flush, the fetcher waits for the next one.
+        let mut slow = Slow::with_flush_time(&env, Duration::ZERO).await;
+        let follower = slow.log(slow.followers[0]);
+        let machine = slow.cluster.machines[slow.followers[0]].env.clone();
+        let committed = slow.log(slow.leader).high_watermark();
+        machine.set_disk_hangs(true);
+        for _ in 0..3 {
+            slow.append("a").await;
+            sleep(Duration::from_millis(1200)).await;
+        }
+        assert_eq!(follower.log_end(), committed + 1, "each further response would delay other partitions");
+        machine.set_disk_hangs(false);
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(follower.flushed(), committed + 3);
     });
 }
 
