@@ -128,15 +128,18 @@ impl ReaderGroup {
     async fn send(&self, stored: &BTreeMap<String, StoredOffsets>) -> Result<(), ClientError> {
         // A commit names its topic. The offsets of a deleted topic would release the records of its successor.
         let names = Vec::from_iter(stored.keys().map(String::as_str));
+        let committed = self.admin.committed(&self.name, None).await?;
         let mut offsets = BTreeMap::new();
         let mut outcome = Ok(());
         for (name, described) in self.admin.describe_topics(&names).await? {
             let Some(topic) = stored.get(&name) else { continue };
             match described {
                 Ok(found) if is_same_topic(found.topic_id, topic.topic_id) => {
-                    for (partition, offset) in &topic.offsets {
-                        let partition = TopicPartition::new(name.as_str(), *partition);
-                        offsets.insert(partition, OffsetAndMetadata::from(*offset));
+                    for info in &found.partitions {
+                        let Some(&offset) = topic.offsets.get(&info.partition) else { continue };
+                        let partition = TopicPartition::new(name.as_str(), info.partition);
+                        let position = with_epoch(offset, info.leader_epoch, committed.get(&partition));
+                        offsets.insert(partition, position);
                     }
                 }
                 Err(error) if !error.is(ErrorCode::UnknownTopicOrPartition) => outcome = Err(error),
@@ -305,6 +308,17 @@ impl Holds {
         };
         topics.keys().map(String::as_str).filter(is_due).collect()
     }
+}
+
+/// Returns an offset with the leader epoch in which it was first committed.
+///
+/// If a later leader loses records and the log grows past the offset again, only that epoch tells the broker that the
+/// reader has not seen the new records. So committing the same offset again must not renew it.
+fn with_epoch(offset: i64, current_epoch: i32, committed: Option<&OffsetAndMetadata>) -> OffsetAndMetadata {
+    let first_epoch =
+        committed.filter(|committed| committed.offset == offset).and_then(|same| same.leader_epoch);
+    let leader_epoch = first_epoch.or((current_epoch >= 0).then_some(current_epoch));
+    OffsetAndMetadata { leader_epoch, ..offset.into() }
 }
 
 fn is_same_topic(one: Uuid, other: Uuid) -> bool {

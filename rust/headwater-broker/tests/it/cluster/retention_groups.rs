@@ -3,7 +3,9 @@
 use std::pin::Pin;
 
 use headwater_client::OffsetAndMetadata;
-use headwater_client::admin::{ConfigChange, ConfigResource, NewTopic, RETENTION_GROUPS, RetentionHold};
+use headwater_client::admin::{
+    ConfigChange, ConfigResource, NewTopic, RETENTION_GROUPS, ReaderGroup, RetentionHold, StoredOffsets,
+};
 use headwater_log::Log;
 
 use super::clients::{Clients, all_ok, write};
@@ -22,6 +24,7 @@ const EXPIRY: Duration = Duration::from_secs(15);
 
 /// A topic with one partition, which waits for the group `lake`.
 struct Fixture {
+    env: Env,
     cluster: Cluster,
     clients: Clients,
 }
@@ -30,7 +33,7 @@ struct Fixture {
 fn run(scenario: fn(Fixture) -> Pin<Box<dyn Future<Output = ()>>>) {
     sim::run(1, move |env| async move {
         let cluster = Cluster::with(&env, 3, SETTINGS).await;
-        let fixture = Fixture { clients: Clients::of(&env, &cluster), cluster };
+        let fixture = Fixture { clients: Clients::of(&env, &cluster), cluster, env };
         fixture.create_topic().await;
         scenario(fixture).await;
     });
@@ -59,6 +62,14 @@ impl Fixture {
     async fn commit(&self, group: &str, offset: impl Into<OffsetAndMetadata>) {
         let offsets = BTreeMap::from([(partition(), offset.into())]);
         all_ok(self.clients.admin().alter_group_offsets(group, &offsets).await);
+    }
+
+    /// Commits like an export or a backup that has just started.
+    async fn commit_as_reader(&self, offset: i64) {
+        let group = ReaderGroup::new(&self.env, &self.clients.admin(), "lake");
+        let stored = StoredOffsets { topic_id: Uuid::default(), offsets: [(0, offset)].into() };
+        let warning = group.commit(&[(TOPIC.to_owned(), stored)].into(), true).await;
+        assert!(warning.is_none(), "{warning:?}");
     }
 
     async fn alter(&self, change: ConfigChange) {
@@ -155,6 +166,24 @@ fn offsets_that_do_not_belong_to_the_log_release_nothing() {
             it.create_topic().await;
             it.write(3).await;
             assert_eq!(it.start_after_expiry().await, 0, "the offset is that of the deleted topic");
+        })
+    });
+}
+
+#[test]
+fn a_reader_releases_nothing_if_its_offset_was_reached_by_a_later_leader() {
+    run(|mut it| {
+        Box::pin(async move {
+            it.write(2).await;
+            // The reader has read a third record, which the next leader lacks.
+            it.commit_as_reader(3).await;
+            let leader = it.cluster.wait_for_leader(0).await;
+            it.cluster.kill(leader).await;
+            it.write(2).await;
+            it.commit_as_reader(3).await;
+            assert_eq!(it.start_after_expiry().await, 0);
+            it.commit_as_reader(4).await;
+            assert_eq!(it.start_after_expiry().await, 4);
         })
     });
 }
