@@ -19,9 +19,13 @@ import pytest
 from headwater import copies, lake
 from headwater._duckdb import cli, files
 from headwater._duckdb.executor import Executor
+from headwater._integration import PinnedRows
 from headwater.errors import BrokerError, MisuseError, QueryError, StorageError
+from headwater.lake._commits.merge import merge_files
+from headwater.lake._formats.detection import open_existing
 from headwater.lake._formats.locations import table_of_topic
 from headwater.lake._readers import table_source
+from headwater.lake._tables.data_files import Encoding
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import AWKWARD_TEXTS, DAY_MS, MARCH_1_MS, Lake
 
@@ -321,6 +325,76 @@ def test_a_merge_before_duckdb_gets_the_files(directory: Lake, monkeypatch: pyte
     monkeypatch.setattr(files, "can_read", merge_and_accept)
     query = f'SELECT sum(n) FROM "{directory.topic}"'
     assert headwater.sql(query, directory.target, lake=directory.to).fetchall() == [(1,)]
+
+
+@pytest.mark.parametrize("partition_by", [None, "__timestamp"])
+def test_a_scan_continues_in_merged_files(local: Lake, monkeypatch: pytest.MonkeyPatch, partition_by: Any) -> None:
+    def export(count: int, **options: Any) -> None:
+        local.send(count, days=[0, 0, 1])
+        local.export(partition_by=partition_by, **options)
+
+    monkeypatch.setattr("headwater.lake._tables.data_files.READ_ROWS_MAX", 2)
+    for count in (3, 9, 6, 3):
+        export(count)
+    local.send(2)
+    whole = headwater.scan(local.topic, local.target, lake=local.to)
+    batches = iter(pa.RecordBatchReader.from_stream(whole))
+    found = next(batches)["n"].to_pylist()
+    pinned = PinnedRows.of(local.topic, local.target, lake=local.to)
+    pieces = [pickle.dumps(piece) for piece in pinned.pieces(1)]
+    for _ in range(2):
+        export(3, merge=True)
+        found += next(batches)["n"].to_pylist()
+    found += [n for batch in batches for n in batch["n"].to_pylist()]
+    assert sorted(found) == list(range(23))
+
+    columns = pa.schema({"n": pa.int64()})
+    of_pieces = [batch for piece in pieces for batch in pickle.loads(piece).batches(columns)]
+    assert sorted(pa.Table.from_batches(of_pieces)["n"].to_pylist()) == list(range(23))
+
+
+def test_a_scan_fails_if_other_rows_have_replaced_its_files(directory: Lake) -> None:
+    directory.send(4)
+    directory.export()
+    pinned = PinnedRows.of(directory.topic, directory.target, lake=directory.to)
+    directory.send(4)
+    directory.export(overwrite=True, start=2)
+    with pytest.raises(StorageError, match="replaced after the scan began"):
+        list(pinned.batches(pa.schema({"n": pa.int64()})))
+
+
+def test_merges_of_a_following_export_keep_the_order_and_few_files(directory: Lake) -> None:
+    rng = random.Random(1)
+    for _ in range(40):
+        directory.send(rng.choice([1, 9, 10, 11, 100]))
+        directory.export()
+        table, _ = open_existing(directory.to, None, None)
+        order_id = table.order_id
+        merge_files(table, Encoding(1), only_similar=True)
+        assert table.order_id == order_id
+        assert len(table.files()) < 25
+    rows = pa.table(headwater.scan(directory.topic, directory.target, lake=directory.to, partitions=[0]))
+    assert rows["n"].to_pylist() == list(range(0, directory.sent, 2))
+
+
+@pytest.mark.filterwarnings("ignore::headwater.errors.DataLossWarning")
+@pytest.mark.parametrize("is_exported", [False, True])
+def test_no_current_state_after_the_topic_was_recreated(directory: Lake, *, is_exported: bool) -> None:
+    def send(*numbers: int) -> None:
+        with headwater.Producer(directory.target) as producer:
+            for n in numbers:
+                producer.produce(directory.topic, {"n": n}, key="a")
+
+    send(1, 2)
+    directory.export()
+    headwater.Admin(directory.target).delete_topics([directory.topic])
+    directory.create_topic()
+    send(3)
+    if is_exported:
+        directory.export(on_data_loss="recreated")
+    assert directory.scan(on_data_loss="recreated")["n"].to_pylist() == [1, 2, 3]
+    with pytest.raises(MisuseError, match="which row of a key is the last"):
+        directory.scan(on_data_loss="recreated", current_state=True)
 
 
 def test_a_file_that_is_rewritten_during_a_query(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,7 +17,7 @@ from headwater._process.extras import require
 from headwater._sources.names import ACTION, ALL_FIELDS, DECODED, KEY_ERRORS, SOURCE_TIME, TOMBSTONE, VALUE_ERRORS
 from headwater.errors import MisuseError
 from headwater.lake._state.reading import Reading
-from headwater.lake._state.state import Current, State
+from headwater.lake._state.state import Current, Flaw, State
 from headwater.lake._tables.data_files import Commit
 from headwater.lake._tables.table import DataFile, Table
 
@@ -68,6 +68,10 @@ class CommitKind(ABC):
     def commit(self, table: Table, records: NewRecords, committing: Committing) -> Commit:
         """Commits the records. Raises `TooManyChangesError` if it needs fewer of them."""
 
+    @abstractmethod
+    def after_rollback(self, state: State) -> State:
+        """Returns the state from which a table continues after its topic was truncated or recreated."""
+
     def check_options(self, reading: Reading, end: Position | None) -> None:
         """Raises a `MisuseError` for options with which this kind could give wrong rows."""
         return
@@ -79,10 +83,6 @@ class CommitKind(ABC):
     def with_ordering_columns(self, records: ExportPlan) -> ExportPlan:
         """Also selects the columns that order the records, which only their inferred fields show."""
         return records
-
-    def after_rollback(self, state: State) -> State:
-        """Returns the state from which a table continues after its topic was truncated or recreated."""
-        return state
 
 
 class Append(CommitKind):
@@ -108,6 +108,9 @@ class Append(CommitKind):
                 commit.rewrite([file])
             commit.append(records.rows)
         return commit
+
+    def after_rollback(self, state: State) -> State:
+        return state.with_flaw(Flaw.REPEATED_OFFSETS)
 
 
 class KeepCurrent(CommitKind):

@@ -1,10 +1,13 @@
-"""Merges the small files of a table."""
+"""Merges the small files of a table.
+
+In a Parquet directory, only adjacent files are merged, so that each row keeps its position. See `Table.order_id`.
+"""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
-from itertools import accumulate
+from itertools import accumulate, groupby
 from typing import Any
 
 from headwater._runtime.waits import interruptible, watched
@@ -16,9 +19,10 @@ from headwater.lake._state.partitioning import Folder
 from headwater.lake._tables.data_files import FILE_BYTES_MAX, SMALL_BYTES_MAX, Encoding, committing
 from headwater.lake._tables.table import CONFLICTS_MAX, DataFile, Partition, Table, log, replaced_files
 
-# While following, only this many files with row counts of the same magnitude are merged. Merging each new file into
-# the large one would rewrite the same rows at every commit.
+# While following, a merge needs this many files, with `GROWTH_MIN` times the rows of the largest. Merging each new file
+# into the large one would rewrite the same rows at every commit.
 SIMILAR_FILES_MIN = 10
+GROWTH_MIN = 4
 # Limits the scratch space of one commit, and the work that a conflict wastes.
 COMMIT_BYTES_MAX = 2 * FILE_BYTES_MAX
 _REPEATED_IN_STREAMS = (
@@ -30,7 +34,7 @@ _REPEATED_IN_STREAMS = (
 def merge(
     table: Location, *, catalog: Any = None, storage_options: Mapping[str, Any] | None = None, zstd_level: int = 1
 ) -> int:
-    """Merges the files under 64 MiB of each folder into files of up to 256 MiB, and returns how many it has replaced.
+    """Merges consecutive files under 64 MiB into files of up to 256 MiB, and returns how many it has replaced.
 
     Needs no broker, and may run beside an exporter. Iceberg and Delta keep the old files for earlier versions.
 
@@ -84,17 +88,38 @@ def merge_files(table: Table, encoding: Encoding, *, only_similar: bool, has_war
 
 def _groups(table: Table, only_similar: bool) -> Iterator[list[DataFile]]:
     """Yields the groups of files that each become one file."""
-    candidates: dict[tuple[Folder, Partition, int], list[DataFile]] = defaultdict(list)
-    for file in sorted(table.entries(), key=lambda file: file.path):
-        if file.size < SMALL_BYTES_MAX:
-            magnitude = len(str(file.rows)) if only_similar else 0
-            candidates[file.folder, file.partition, magnitude].append(file)
+    places: dict[tuple[Folder, Partition], list[DataFile]] = defaultdict(list)
+    files = table.entries()
+    if table.lists_files:
+        # These tables can merge any files. Put the largest first, where they usually are in a directory.
+        files = sorted(files, key=lambda file: -file.rows)
+    for file in files:
+        places[file.folder, file.partition].append(file)
     files_min = SIMILAR_FILES_MIN if only_similar else 2
-    for small in candidates.values():
-        if len(small) < files_min:
-            continue
-        replaceable = [file for file in small if not table.why_not_replaceable(file)]
-        if len(replaceable) < files_min:
-            continue
-        total_sizes = accumulate(file.size for file in replaceable)
-        yield [file for file, total in zip(replaceable, total_sizes, strict=True) if total <= FILE_BYTES_MAX]
+    for of_place in places.values():
+        for small in _small_neighbors(of_place):
+            if len(small) < files_min:
+                continue
+            group = [file for file in small if not table.why_not_replaceable(file)]
+            if only_similar:
+                group = _similar_end(group)
+            if len(group) < files_min:
+                continue
+            if table.lists_files:
+                group.sort(key=lambda file: file.path)
+            total_sizes = accumulate(file.size for file in group)
+            yield [file for file, total in zip(group, total_sizes, strict=True) if total <= FILE_BYTES_MAX]
+
+
+def _small_neighbors(files: list[DataFile]) -> list[list[DataFile]]:
+    """Returns the small files, divided wherever a large one is between them."""
+    runs = groupby(files, lambda file: file.size < SMALL_BYTES_MAX)
+    return [list(run) for is_small, run in runs if is_small]
+
+
+def _similar_end(files: list[DataFile]) -> list[DataFile]:
+    """Returns as many of the last files as together have `GROWTH_MIN` times the rows of the largest of them."""
+    rows = [file.rows for file in reversed(files)]
+    sums = zip(accumulate(rows), accumulate(rows, max), strict=True)
+    count = max((at for at, (total, largest) in enumerate(sums, 1) if total >= GROWTH_MIN * largest), default=0)
+    return files[len(files) - count :]

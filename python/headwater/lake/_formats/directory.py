@@ -28,10 +28,12 @@ from __future__ import annotations
 import json
 import os
 import re
+import secrets
 import shutil
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
+from itertools import pairwise
 from pathlib import Path
 from posixpath import basename, dirname
 from stat import S_ISREG
@@ -100,11 +102,13 @@ class ParquetDirectory(Table):
         self._folder = None
         self._stored = None
         self._manifest = Manifest()
+        self.order_id = None
         # Search twice, because the first search can miss a manifest that is being moved.
         if found := self._manifests() or self._manifests():
             # A power failure during the move can leave it in both folders. `recover` then repeats the move.
             newest = max(found, key=lambda each: (each.manifest.commit, each.folder != _manifest_folder(each.state)))
             self.state, self._folder, self._stored, self._manifest = newest
+            self.order_id = self._manifest.order_id
 
     def _manifests(self) -> list[_Found]:
         """Returns the manifests, except for copies in other folders."""
@@ -166,7 +170,9 @@ class ParquetDirectory(Table):
         number = self._manifest.commit + 1
         replaced = {old.path for old in replaced_files(files)}
         dropped = replaced | {file.path for file in removed}
-        listed = {path: entry for path, entry in self._manifest.files.items() if path not in dropped}
+        # A new file takes the place of the first file that it replaces, or else comes last.
+        places = {path: [] if path in dropped else [entry] for path, entry in self._manifest.files.items()}
+        keeps_order = not removed and all(map(_keeps_positions, files))
         staged: dict[str, str] = {}
         moves_rows = deletes_removed and bool(removed)
         with self.store.locked(folder):
@@ -181,12 +187,14 @@ class ParquetDirectory(Table):
                 # A file that only gets other columns keeps its name, which replaces it atomically in a bucket too.
                 elif len(file.replaces) == 1 and file.replaces[0].path not in staged:
                     path = file.replaces[0].path
-                listed[path] = DataFile(path, file.folder, file.rows, file.size)
+                place = file.replaces[0].path if file.replaces else path
+                places.setdefault(place, []).append(DataFile(path, file.folder, file.rows, file.size))
                 staged[path] = f"{STAGED}/{number}-{new_name(f'{STAGED}/{number}')}"
                 self.store.upload(file.local, staged[path])
             manifest = Manifest(
                 commit=number,
-                files=listed,
+                files={entry.path: entry for entries in places.values() for entry in entries},
+                order_id=self.order_id if self.order_id and keeps_order else secrets.token_hex(8),
                 staged=staged,
                 replaced=tuple(sorted(dropped if deletes_removed else replaced)),
                 moves_rows=moves_rows,
@@ -347,6 +355,15 @@ class _DirectoryTransaction(Transaction):
 
     def remove(self, state: State, files: Sequence[DataFile]) -> None:
         self._table.replace_manifest(state, [], files, deletes_removed=False)
+
+
+def _keeps_positions(file: NewFile) -> bool:
+    """Returns whether a file only has new rows, or exactly the rows of adjacent files in its folder."""
+    if not file.replaces:
+        return True
+    are_adjacent = all(one.positions.stop == other.first_row for one, other in pairwise(file.replaces))
+    has_all_rows = file.rows == sum(old.rows for old in file.replaces)
+    return are_adjacent and has_all_rows and all(old.folder == file.folder for old in file.replaces)
 
 
 def _path_of(state: State, folder: Folder) -> str:

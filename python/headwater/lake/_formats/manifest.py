@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from dataclasses import dataclass, field
 
 from headwater.lake._state.document import Document, JsonObject, to_text
+from headwater.lake._state.partitioning import Folder
 from headwater.lake._state.state import State
 from headwater.lake._tables.table import DataFile
 
@@ -19,7 +21,10 @@ class Manifest:
 
     # The number of the commit.
     commit: int = 0
+    # By path, in the order of their rows.
     files: dict[str, DataFile] = field(default_factory=dict)
+    # See `Table.order_id`.
+    order_id: str | None = None
     # Where each new file is until it gets its path.
     staged: dict[str, str] = field(default_factory=dict)
     # The paths of the files that the commit replaces or deletes.
@@ -36,6 +41,7 @@ def manifest_to_text(manifest: Manifest, state: State) -> str:
             "commit": manifest.commit,
             "state": state.to_json(),
             "files": [_file_to_json(file) for file in manifest.files.values()],
+            "order_id": manifest.order_id,
             "staged": manifest.staged,
             "replaced": manifest.replaced,
             "moves_rows": manifest.moves_rows,
@@ -51,10 +57,12 @@ def manifest_from_text(text: str) -> tuple[Manifest, State]:
         state = State.from_text(stored.value("state", str))
     else:
         state = State.from_json(stored.group("state"))
-    files = [_file_from_json(file, state) for file in stored.groups("files")]
+    folder_rows: Counter[Folder] = Counter()
+    files = [_file_from_json(file, state, folder_rows) for file in stored.groups("files")]
     manifest = Manifest(
         commit=stored.value("commit", int),
         files={file.path: file for file in files},
+        order_id=stored.value("order_id", str) if "order_id" in stored.fields else None,
         staged=stored.by_name("staged", str),
         replaced=stored.array("replaced", str),
         moves_rows=stored.value("moves_rows", bool),
@@ -75,9 +83,13 @@ def _file_to_json(file: DataFile) -> JsonObject:
     return {"path": file.path, "partition": file.folder, "rows": file.rows, "size": file.size}
 
 
-def _file_from_json(stored: Document, state: State) -> DataFile:
+def _file_from_json(stored: Document, state: State, folder_rows: Counter[Folder]) -> DataFile:
+    """Adds the rows of the file to `folder_rows`, which has those of the files before it."""
     folder = tuple(stored.value("partition", list))
     has_plain_values = all(isinstance(value, bool | int | str | None) for value in folder)
     if len(folder) != len(state.partitioning.levels) or not has_plain_values:
         raise stored.invalid("partition")
-    return DataFile(stored.value("path", str), folder, stored.value("rows", int), stored.value("size", int))
+    rows = stored.value("rows", int)
+    file = DataFile(stored.value("path", str), folder, rows, stored.value("size", int), first_row=folder_rows[folder])
+    folder_rows[folder] += rows
+    return file

@@ -7,6 +7,7 @@ from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import chain
+from posixpath import dirname
 from typing import Any, NamedTuple
 
 import pyarrow as pa
@@ -27,9 +28,10 @@ from headwater.errors import BrokerError, MisuseError, StorageError
 from headwater.lake._commits.evolution import read_next
 from headwater.lake._commits.feed import ERROR_COLUMNS, Feed
 from headwater.lake._commits.retention import report_missing
-from headwater.lake._errors import FileChangedError, warn
+from headwater.lake._errors import warn
 from headwater.lake._formats.detection import open_existing
 from headwater.lake._readers.local_files import LocalFiles, local_files, needs_conversion
+from headwater.lake._readers.pinned_files import read_pinned
 from headwater.lake._readers.selection import DAY_MS, Bound, Selection
 from headwater.lake._state.partitioning import Days
 from headwater.lake._state.state import Flaw, State
@@ -46,6 +48,8 @@ class _Snapshot(NamedTuple):
     whole: State
     # The state that the files belong to.
     stored: State
+    # The `Table.order_id` that their positions belong to.
+    order_id: str | None
 
 
 @dataclass(frozen=True, kw_only=True, repr=False)
@@ -136,7 +140,7 @@ class TableSource(ProjectedSource):
     def _rows(self) -> _Snapshot:
         table, state = self._table
         selection = self._selection
-        files = sorted(table.files(), key=lambda file: file.path)
+        files = sorted(table.files(), key=lambda file: (dirname(file.path), file.first_row, file.path))
         needed = [file for file in files if _may_match(state, selection, file)]
         if missing := self._missing(needed):
             report_missing(table, list(missing))
@@ -168,7 +172,7 @@ class TableSource(ProjectedSource):
                 "or the boolean, and this scan returns it as that",
                 hint="compare such values as text, in SQL with `->>`",
             )
-        return _Snapshot(files, TopicSource(tail.narrow(tail.ranges)), whole, state)
+        return _Snapshot(files, TopicSource(tail.narrow(tail.ranges)), whole, state, table.order_id)
 
     def _report_left_out(self, table: Table, state: State) -> None:
         """Reports if the scan asks for records that the exports have left out, because it leaves them out too."""
@@ -190,8 +194,12 @@ class TableSource(ProjectedSource):
         missing = {file.path for file in table.missing(files)}
         if not missing:
             return set()
-        newest, _ = open_existing(self._location, self._catalog, self._storage_options)
+        newest = self._open_newest()
         return set(newest.missing([file for file in newest.files() if file.path in missing]))
+
+    def _open_newest(self) -> Table:
+        table, _ = open_existing(self._location, self._catalog, self._storage_options)
+        return table
 
     @property
     def selection(self) -> Sequence[str] | None:
@@ -223,6 +231,13 @@ class TableSource(ProjectedSource):
         return whole
 
     def _check_history(self) -> None:
+        if Flaw.REPEATED_OFFSETS in self._rows.whole.flaws:
+            raise MisuseError(
+                f"the topic of `{self._location}` was recreated or truncated, so the offsets in the table do not tell "
+                "which row of a key is the last",
+                hint="leave out `lake` to get the current state of the records that the topic has now",
+                arguments={"lake": None},
+            )
         if Flaw.DELETED_ROWS in self._rows.whole.flaws:
             problem = (
                 f"rows of the table `{self._location}` have expired or were deleted, so keys may be missing or outdated"
@@ -266,24 +281,22 @@ class TableSource(ProjectedSource):
 
     def _history(self, selection: Selection, names: Sequence[str]) -> Iterator[pa.RecordBatch]:
         table, _ = self._table
-        files, _, whole, stored = self._rows
+        files, _, whole, stored, order_id = self._rows
         # A batch without columns would lose its number of rows.
         fields = _fields(whole.fields, [*names, *selection.columns] or whole.fields.names[:1])
         columns = whole.schema.columns_of(fields)
         files = [file for file in files if _may_match(whole, selection, file)]
+
+        def read_file(version: Table, file: DataFile) -> Iterator[pa.RecordBatch]:
+            return (pa.record_batch(rows.renamed(fields)) for rows in read(version, file, columns, stored, whole))
+
         done = 0
         total = sum(file.rows for file in files)
         with closing(status_line.Meter("reading", table.name)) as meter:
-            for file in files:
-                try:
-                    for rows in read(table, file, columns, stored, whole):
-                        done += len(rows)
-                        meter.update(done, total)
-                        yield selection.apply(pa.record_batch(rows.renamed(fields)))
-                except FileNotFoundError:
-                    raise FileChangedError(
-                        f"`{file.path}` was merged or deleted after the scan began", hint="scan again"
-                    ) from None
+            for rows in read_pinned(table, files, order_id, read_file, self._open_newest):
+                done += len(rows)
+                meter.update(done, total)
+                yield selection.apply(rows)
 
     def batches(self, expected_rows: int | None = None) -> Iterator[pa.RecordBatch]:
         whole = self._rows.whole
@@ -301,7 +314,7 @@ class TableSource(ProjectedSource):
     def local_files(self) -> LocalFiles | None:
         """Returns the same rows with files in place of the table; None if it is remote, or the rows need conversion."""
         table, _ = self._table
-        files, _, whole, stored = self._rows
+        files, _, whole, stored, _ = self._rows
         has_nested_columns = self.projection.sources != self.columns
         if has_nested_columns or needs_conversion(_fields(self._fields, self._source_columns), stored, whole):
             return None
@@ -318,7 +331,7 @@ class TableSource(ProjectedSource):
 
     def pieces(self, bytes_max: int) -> list[TableSource]:
         """Divides the rows into groups of files of about this size, followed by the partitions of the tail."""
-        files, tail, whole, _ = self._rows
+        files, tail, whole, _, _ = self._rows
         groups: list[list[DataFile]] = []
         room = 0
         for file in files:

@@ -147,6 +147,8 @@ class Flaw(Enum):
     DELETED_ROWS = "deleted_rows"
     # The table began after the first record of its topic, or has continued after a loss.
     SKIPPED_RECORDS = "skipped_records"
+    # The topic was recreated or truncated, so older rows can have the same or higher offsets than newer ones.
+    REPEATED_OFFSETS = "repeated_offsets"
     # A row has null for a value that cannot be decoded, or does not fit its column.
     BAD_ROWS = "bad_rows"
     # A `variant` has a string such as "80", which the files cannot tell from another value.

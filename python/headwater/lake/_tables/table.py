@@ -12,7 +12,7 @@ import logging
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import date
 from itertools import chain
 from pathlib import Path
@@ -64,6 +64,12 @@ class DataFile:
     rows: int
     size: int
     partition: Partition = ()
+    # The position of its first row among the rows of its folder; 0 in a table without `order_id`.
+    first_row: int = field(default=0, compare=False)
+
+    @property
+    def positions(self) -> range:
+        return range(self.first_row, self.first_row + self.rows)
 
 
 @dataclass(frozen=True)
@@ -152,6 +158,9 @@ class Table(ABC):
     state: State | None = None
     # Says why the table may lack rows from before its offsets. The next commit clears it.
     gap: str | None = None
+    # Two versions with the same id have each row at the same position of its folder. That is how a running scan finds
+    # the rows of a merged file. Iceberg and Delta need no order, because they keep such files.
+    order_id: str | None = None
     # A directory for unfinished files on the file system of the table; None for the temporary directory.
     scratch: Path | None = None
     # Whether `overwriting` works.
