@@ -31,7 +31,7 @@ from pyspark_headwater.zones import instants, session_zone
 JOINED_BYTES_MAX = 1 << 20
 #: Python has one handler of warnings for all threads, and Sail runs several tasks in one process.
 _CATCHING_WARNINGS = threading.Lock()
-_OMITTED_KEYS = "the query leaves out the keys of `{}`, because `load()` found none; set `includeColumns=__key`"
+_OMITTED_KEYS = "the query leaves out the keys of `{}`; to keep them, set `includeColumns=__key`"
 
 
 def read_task(task: Task, layout: Layout, read: ReadOptions, origin: Origin | None = None) -> Iterator[pa.RecordBatch]:

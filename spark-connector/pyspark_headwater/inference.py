@@ -49,11 +49,13 @@ class Fields:
     def needed_columns(self, read: ReadOptions) -> list[str]:
         """Returns the optional columns that the records need, so that a DataFrame has them by default."""
         is_inferred = "value" in read.inferred_parts
-        # These options are meant for streams, whose first tombstone can come later.
+        # These options are meant for streams, whose columns must not depend on the records. A null `__key` would make
+        # `dropna()` drop every row of a topic without keys, whereas `__tombstone` is never null.
         may_be_stream = read.schema_inference or not read.infers_values
         is_needed = {
             "__type": is_inferred and len(self.values.record_types) > 1,
             "__tombstone": may_be_stream or (is_inferred and self.values.has_tombstones),
+            "__key": self.keys is None and not (may_be_stream or self.is_keyless),
         }
         return [name for name in is_needed if is_needed[name]]
 

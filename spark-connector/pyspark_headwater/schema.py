@@ -96,7 +96,7 @@ def typed_schema(fields: Fields, read: ReadOptions) -> StructType:
     found += [StructField(name, _OPTIONAL[name]) for name in optional if name in _OPTIONAL]
     if fields.keys is not None:
         found.append(_with_json_names(key, spark_schema(pa.schema(fields.keys))[0], "key"))
-    elif "__key" in optional or read.schema_inference or not fields.is_keyless:
+    elif "__key" in optional:
         found.append(key)
     if keeps_bad_rows and fields.keys is not None:
         found += [StructField(name, kind) for name, kind in _BAD_KEYS.items()]
@@ -167,7 +167,7 @@ class Layout:
     only_type: str | None = None
     #: Whether records have types that the DataFrame does not show, so that `record_types.py` must compare them.
     compares_types: bool = False
-    #: Whether inference has left out `__key`, so that a later key needs a warning.
+    #: Whether the default columns lack `__key`, so that a key needs a warning.
     omits_keys: bool = False
     #: The fields of a stream whose types are inferred, and so must be kept from changing.
     stream_fields: Fields | None = None

@@ -95,8 +95,9 @@ def _options(fields: Fields, read: ReadOptions, parts: list[str]) -> str:
     fields = in_stable_order(fields, read)
     schemas = {"value": str(fields.values), "key": str(fields.keys).removeprefix("key ")}
     options = {f"{part}Schema": schemas[part] for part in parts}
-    if "__type" in fields.needed_columns(read):
-        options["includeColumns"] = ",".join(dict.fromkeys(["__type", *read.include_columns]))
+    # Given types always add `__tombstone`.
+    if needed := [name for name in fields.needed_columns(read) if name != "__tombstone"]:
+        options["includeColumns"] = ",".join(dict.fromkeys([*needed, *read.include_columns]))
     if fields.has_bad_records and read.bad_rows is None:
         options["badRows"] = "column"
     return "".join(f'.option("{name}", {json.dumps(value, ensure_ascii=False)})' for name, value in options.items())

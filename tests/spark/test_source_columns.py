@@ -25,14 +25,15 @@ def send(bootstrap: str, topic: str, value: Any, **parts: Any) -> None:
 
 @inferred_or_chosen
 @pytest.mark.parametrize("key", [None, b"Oslo", b"\xff"])
-def test_only_inference_leaves_out_the_column_of_keys(
+def test_only_inference_adds_the_column_of_keys(
     bootstrap: str, topic: str, types: dict[str, str], key: bytes | None
 ) -> None:
     send(bootstrap, topic, {"n": 1}, key=key, headers={"h": "1"} if key else None)
     frame = Frame(bootstrap, subscribe=topic, **JSON, **types)
-    if key is None and not types:
-        assert frame.schema.names == ["n"]
-        frame = Frame(bootstrap, subscribe=topic, includeColumns="__key", **JSON)
+    if key is None or types:
+        assert frame.schema.names == (["n", "__tombstone"] if types else ["n"])
+        assert None not in frame.rows(*frame.schema.names)[0], "`dropna()` would drop this row"
+        frame = Frame(bootstrap, subscribe=topic, includeColumns="__key", **JSON, **types)
     assert frame.schema.names == (["n", "__tombstone", "__key"] if types else ["n", "__key"])
     assert frame.rows("n", "__key") == [(1, key)]
 
@@ -42,7 +43,7 @@ def test_one_option_adds_all_metadata(bootstrap: str, topic: str, types: dict[st
     send(bootstrap, topic, {"n": 1}, key="a")
     options = {"subscribe": topic, **JSON, **types}
     frame = Frame(bootstrap, includeMetadata="true", includeHeaders="true", includeColumns="__offset", **options)
-    default = ["n", "__tombstone", "__key"] if types else ["n", "__key"]
+    default = ["n", "__tombstone"] if types else ["n", "__key"]
     assert frame.schema.names == [*default, *METADATA, "__headers"]
     assert frame.rows(*METADATA) == [(topic, 1, 0, datetime.fromtimestamp(1, UTC), 0)]
     assert Frame(bootstrap, includeMetadata="false", **options).schema.names == default
@@ -66,11 +67,12 @@ def test_a_schema_overrides_the_options(bootstrap: str, topic: str, capsys: pyte
     assert frame.rows("n", "__timestampType") == [(1, 0)]
 
 
-def test_a_batch_reports_the_keys_that_it_leaves_out(
-    bootstrap: str, topic: str, capsys: pytest.CaptureFixture[str]
+@inferred_or_chosen
+def test_a_read_reports_the_keys_that_it_leaves_out(
+    bootstrap: str, topic: str, types: dict[str, str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     send(bootstrap, topic, {"n": 1})
-    frame = Frame(bootstrap, subscribe=topic, **JSON)
+    frame = Frame(bootstrap, subscribe=topic, **JSON, **types)
     assert frame.rows("n") == [(1,)]
     assert "__key" not in capsys.readouterr().err
     send(bootstrap, topic, {"n": 2}, key="Oslo")
@@ -81,7 +83,7 @@ def test_a_batch_reports_the_keys_that_it_leaves_out(
 @pytest.mark.parametrize("types", [{"schemaInference": "true"}, {"valueSchema": "n long"}], ids=["inferred", "chosen"])
 def test_the_first_key_of_a_stream_comes_later(bootstrap: str, topic: str, types: dict[str, str]) -> None:
     send(bootstrap, topic, {"n": 1})
-    query = Query(bootstrap, subscribe=topic, includeHeaders="true", **JSON, **types)
+    query = Query(bootstrap, subscribe=topic, includeColumns="__key", includeHeaders="true", **JSON, **types)
     assert query.run() == [{"n": 1, "__key": None, "__headers": None, "__tombstone": False}]
     send(bootstrap, topic, {"n": 2}, key="Oslo", headers={"h": "1"})
     assert query.run() == [{"n": 2, "__key": b"Oslo", "__headers": HEADERS, "__tombstone": False}]
@@ -95,7 +97,7 @@ def test_a_stream_passes_on_keys_headers_and_later_tombstones(
 ) -> None:
     admin.create_topic(copy := f"{topic}-copy", partitions=1, topic_config={"retention.ms": -1})
     send(bootstrap, topic, {"n": 1}, key="a", headers={"h": "1"})
-    included = {"includeHeaders": "true", "includeMetadata": str(has_metadata)}
+    included = {"includeColumns": "__key", "includeHeaders": "true", "includeMetadata": str(has_metadata)}
     query = Query(bootstrap, subscribe=topic, valueSchema="n long", **included, **JSON)
     send(bootstrap, topic, {}, key="b")
     send(bootstrap, topic, None, key="a")

@@ -59,7 +59,8 @@ def test_a_schema_names_the_columns(read: Read) -> None:
 
 
 def test_an_option_names_the_fields(read: Read) -> None:
-    frame = read(valueSchema="carrier string, delay long, offset long, timestampType string", includeMetadata="true")
+    included = {"includeColumns": "__key", "includeMetadata": "true"}
+    frame = read(valueSchema="carrier string, delay long, offset long, timestampType string", **included)
     assert frame.columns == [
         *("carrier", "delay", "offset", "timestampType", "__tombstone", "__key"),
         *("__topic", "__partition", "__offset", "__timestamp", "__timestampType"),

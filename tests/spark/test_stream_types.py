@@ -54,7 +54,7 @@ def test_plain_json_needs_types_and_the_error_has_them(
     pasted = options_in(error)
     assert pasted.pop("schemaInference") == "true"
 
-    inferred = Query(bootstrap, **options, schemaInference="true")
+    inferred = Query(bootstrap, **options, schemaInference="true", includeColumns="__key")
     given = Query(bootstrap, **options | pasted)
     assert given.schema == inferred.schema
     assert given.run() == inferred.run() != []
@@ -63,7 +63,7 @@ def test_plain_json_needs_types_and_the_error_has_them(
 def test_a_value_that_does_not_fit_stops_the_stream_and_its_restart(bootstrap: str, topic: str) -> None:
     send(bootstrap, topic, {"id": 1, "price": 20})
     query = Query(bootstrap, subscribe=topic, **INFERRED)
-    assert query.run() == [{"id": 1, "price": 20, "__tombstone": False, "__key": None}]
+    assert query.run() == [{"id": 1, "price": 20, "__tombstone": False}]
     finished = query.end
     send(bootstrap, topic, {"id": 2, "price": 19.5})
 
@@ -79,7 +79,7 @@ def test_a_value_that_does_not_fit_stops_the_stream_and_its_restart(bootstrap: s
 
     for schema in ("id long, price double", "price double, ..."):
         changed = Query(bootstrap, subscribe=topic, valueSchema=schema, **INFERRED).after(finished)
-        assert changed.run() == [{"id": 2, "price": 19.5, "__tombstone": False, "__key": None}]
+        assert changed.run() == [{"id": 2, "price": 19.5, "__tombstone": False}]
 
 
 def test_a_bad_record_at_load_hides_no_later_value(bootstrap: str, topic: str) -> None:
