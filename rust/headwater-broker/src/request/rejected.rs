@@ -5,7 +5,7 @@
 //! which duplicates the batches that the old leader has stored. If the log does not know the producer yet, it would even
 //! accept the later batch, and then never the earlier one.
 //!
-//! So the batch that directly follows a rejected one gets the same error. Its retry is always checked by the log.
+//! So the batch that directly follows a rejected one gets the same error, until the producer sends the rejected one again.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -13,7 +13,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use headwater_protocol::ErrorCode;
 use headwater_record::BatchHeader;
 
-/// The most rejections that a connection remembers. Only the newest matter, and one per producer and partition.
+/// The most rejections that a connection remembers. Old ones pile up if their producers retry on other brokers.
 const REJECTIONS_MAX: usize = 1024;
 
 /// The producer of a batch, and its sequence numbers.
@@ -47,9 +47,14 @@ impl Sequences {
 
 /// The last batch of each producer and partition on one connection, if it was rejected with a retriable error.
 #[derive(Default)]
-pub(crate) struct RejectedBatches(BTreeMap<u64, RejectedBatch>);
+pub(crate) struct RejectedBatches {
+    by_key: BTreeMap<u64, RejectedBatch>,
+    inserted_count: usize,
+}
 
 struct RejectedBatch {
+    /// The value of `inserted_count` with this batch.
+    number: usize,
     next_sequence: i32,
     code: ErrorCode,
 }
@@ -57,22 +62,45 @@ struct RejectedBatch {
 impl RejectedBatches {
     /// Returns the error of the batch before this one, if that was rejected and has not been sent again.
     pub(crate) fn take_error(&mut self, partition: impl Hash, batch: Sequences) -> Option<ErrorCode> {
-        if self.0.is_empty() {
+        if self.by_key.is_empty() {
             return None;
         }
-        let earlier = self.0.remove(&batch.key(partition))?;
+        let earlier = self.by_key.remove(&batch.key(partition))?;
         (earlier.next_sequence == batch.first).then_some(earlier.code)
     }
 
     /// Notes that a batch was not appended.
     pub(crate) fn insert(&mut self, partition: impl Hash, batch: Sequences, code: ErrorCode) {
-        if !code.is_retriable() {
+        // Kafka lists `CORRUPT_MESSAGE` as retriable, but librdkafka would drop the valid batches that got it.
+        if !code.is_retriable() || code == ErrorCode::CorruptMessage {
             return;
         }
-        if self.0.len() >= REJECTIONS_MAX {
-            self.0.pop_first();
+        if self.by_key.len() >= REJECTIONS_MAX {
+            self.by_key.retain(|_, old| self.inserted_count - old.number < REJECTIONS_MAX / 2);
         }
+        self.inserted_count += 1;
+        let number = self.inserted_count;
         let next_sequence = batch.last.checked_add(1).unwrap_or(0);
-        self.0.insert(batch.key(partition), RejectedBatch { next_sequence, code });
+        self.by_key.insert(batch.key(partition), RejectedBatch { number, next_sequence, code });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_newest_rejections_are_kept() {
+        let batch = |first| Sequences { producer_id: 1, producer_epoch: 0, first, last: first };
+        let code = ErrorCode::NotLeaderOrFollower;
+        let count = 10 * REJECTIONS_MAX;
+        let mut rejected = RejectedBatches::default();
+        for partition in 0..count {
+            rejected.insert(partition, batch(i32::MAX), code);
+            assert!(rejected.by_key.len() <= REJECTIONS_MAX);
+        }
+        for partition in count - REJECTIONS_MAX / 2..count {
+            assert_eq!(rejected.take_error(partition, batch(0)), Some(code));
+        }
     }
 }

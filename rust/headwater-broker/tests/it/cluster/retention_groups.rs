@@ -6,7 +6,9 @@ use headwater_client::OffsetAndMetadata;
 use headwater_client::admin::{
     ConfigChange, ConfigResource, NewTopic, RETENTION_GROUPS, ReaderGroup, RetentionHold, StoredOffsets,
 };
+use headwater_env::Env;
 use headwater_log::Log;
+use headwater_record::Uuid;
 
 use super::clients::{Clients, all_ok, write};
 use super::*;
@@ -33,7 +35,7 @@ struct Fixture {
 fn run(scenario: fn(Fixture) -> Pin<Box<dyn Future<Output = ()>>>) {
     sim::run(1, move |env| async move {
         let cluster = Cluster::with(&env, 3, SETTINGS).await;
-        let fixture = Fixture { clients: Clients::of(&env, &cluster), cluster, env };
+        let fixture = Fixture { clients: Clients::of(&env, &cluster), cluster, env: env.into() };
         fixture.create_topic().await;
         scenario(fixture).await;
     });
