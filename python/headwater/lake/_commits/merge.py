@@ -91,7 +91,7 @@ def _groups(table: Table, only_similar: bool) -> Iterator[list[DataFile]]:
     places: dict[tuple[Folder, Partition], list[DataFile]] = defaultdict(list)
     files = table.entries()
     if table.lists_files:
-        # These tables can merge any files. Put the largest first, where they usually are in a directory.
+        # These tables can merge any files. With the largest first, files of similar size become neighbors.
         files = sorted(files, key=lambda file: -file.rows)
     for file in files:
         places[file.folder, file.partition].append(file)
@@ -102,7 +102,7 @@ def _groups(table: Table, only_similar: bool) -> Iterator[list[DataFile]]:
                 continue
             group = [file for file in small if not table.why_not_replaceable(file)]
             if only_similar:
-                group = _similar_end(group)
+                group = _similar_tail(group)
             if len(group) < files_min:
                 continue
             if table.lists_files:
@@ -117,8 +117,8 @@ def _small_neighbors(files: list[DataFile]) -> list[list[DataFile]]:
     return [list(run) for is_small, run in runs if is_small]
 
 
-def _similar_end(files: list[DataFile]) -> list[DataFile]:
-    """Returns as many of the last files as together have `GROWTH_MIN` times the rows of the largest of them."""
+def _similar_tail(files: list[DataFile]) -> list[DataFile]:
+    """Returns the longest tail of `files` that has at least `GROWTH_MIN` times the rows of its largest file."""
     rows = [file.rows for file in reversed(files)]
     sums = zip(accumulate(rows), accumulate(rows, max), strict=True)
     count = max((at for at, (total, largest) in enumerate(sums, 1) if total >= GROWTH_MIN * largest), default=0)

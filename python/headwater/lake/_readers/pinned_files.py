@@ -55,8 +55,9 @@ def read_pinned(
                 first += len(rows)
         except FileNotFoundError:
             table = open_newest()
-            is_listed = any(each.path == file.path for each in table.files())
-            if is_listed or order_id is None or table.order_id != order_id:
+            # A file that is still listed has either been deleted by the user, or has just got its final name.
+            is_deleted = file in table.files() and table.missing([file])
+            if is_deleted or order_id is None or table.order_id != order_id:
                 message = f"`{file.path}` was deleted or replaced after the scan began"
                 raise FileChangedError(message, hint="scan again") from None
             parts = deque(_in_files(table.files(), [_Part(file, unread), *parts]))
