@@ -49,13 +49,14 @@ class Fields:
     def needed_columns(self, read: ReadOptions) -> list[str]:
         """Returns the optional columns that the records need, so that a DataFrame has them by default."""
         is_inferred = "value" in read.inferred_parts
-        # These options are meant for streams, whose columns must not depend on the records. A null `__key` would make
-        # `dropna()` drop every row of a topic without keys, whereas `__tombstone` is never null.
+        # A stream of plain JSON needs one of these options, and its columns must not depend on the records. It always
+        # gets `__tombstone`, which is never null. It gets no `__key`, because `dropna()` would drop rows without keys.
         may_be_stream = read.schema_inference or not read.infers_values
+        has_undecoded_keys = self.keys is None and not self.is_keyless
         is_needed = {
             "__type": is_inferred and len(self.values.record_types) > 1,
             "__tombstone": may_be_stream or (is_inferred and self.values.has_tombstones),
-            "__key": self.keys is None and not (may_be_stream or self.is_keyless),
+            "__key": has_undecoded_keys and not may_be_stream,
         }
         return [name for name in is_needed if is_needed[name]]
 
