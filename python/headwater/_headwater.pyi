@@ -1851,7 +1851,14 @@ class Retyping:
 @final
 class TableReader:
     """The batches of a scan, or of a Parquet file whose bytes `read(start, end)` returns. Internal."""
-    def __new__(cls, size: int, read: Callable[[int, int], bytes], columns: TableColumns, rows_max: int) -> Self: ...
+    def __new__(
+        cls,
+        size: int,
+        read: Callable[[int, int], bytes],
+        columns: TableColumns,
+        rows_max: int,
+        rows: tuple[int, int] | None,
+    ) -> Self: ...
     def __iter__(self) -> Self: ...
     def __next__(self) -> TableRows: ...
 

@@ -329,8 +329,8 @@ def test_a_merge_before_duckdb_gets_the_files(directory: Lake, monkeypatch: pyte
 
 @pytest.mark.parametrize("partition_by", [None, "__timestamp"])
 def test_a_scan_continues_in_merged_files(local: Lake, monkeypatch: pytest.MonkeyPatch, partition_by: Any) -> None:
-    def export(count: int, **options: Any) -> None:
-        local.send(count, days=[0, 0, 1])
+    def export(values: Any, **options: Any) -> None:
+        local.send(values, days=[0, 0, 1])
         local.export(partition_by=partition_by, **options)
 
     monkeypatch.setattr("headwater.lake._tables.data_files.READ_ROWS_MAX", 2)
@@ -342,8 +342,9 @@ def test_a_scan_continues_in_merged_files(local: Lake, monkeypatch: pytest.Monke
     found = next(batches)["n"].to_pylist()
     pinned = PinnedRows.of(local.topic, local.target, lake=local.to)
     pieces = [pickle.dumps(piece) for piece in pinned.pieces(1)]
-    for _ in range(2):
-        export(3, merge=True)
+    # The second export also widens the column.
+    for values in (3, [{"n": 0.5}]):
+        export(values, merge=True)
         found += next(batches)["n"].to_pylist()
     found += [n for batch in batches for n in batch["n"].to_pylist()]
     assert sorted(found) == list(range(23))

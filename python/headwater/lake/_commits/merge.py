@@ -22,7 +22,7 @@ from headwater.lake._tables.table import CONFLICTS_MAX, DataFile, Partition, Tab
 # While following, a merge needs this many files, with `GROWTH_MIN` times the rows of the largest. Merging each new file
 # into the large one would rewrite the same rows at every commit.
 SIMILAR_FILES_MIN = 10
-GROWTH_MIN = 4
+GROWTH_MIN = 2
 # Limits the scratch space of one commit, and the work that a conflict wastes.
 COMMIT_BYTES_MAX = 2 * FILE_BYTES_MAX
 _REPEATED_IN_STREAMS = (

@@ -33,7 +33,7 @@ def read_pinned(
     table: Table,
     files: Sequence[DataFile],
     order_id: str | None,
-    read: Callable[[Table, DataFile], Iterator[pa.RecordBatch]],
+    read: Callable[[Table, DataFile, range], Iterator[pa.RecordBatch]],
     open_newest: Callable[[], Table],
 ) -> Iterator[pa.RecordBatch]:
     """Yields the rows of `files`, which are in the order of their positions, and from a version with `order_id`.
@@ -44,15 +44,10 @@ def read_pinned(
     parts = deque(_Part(file, file.positions) for file in files)
     while parts:
         file, unread = parts.popleft()
-        first = file.first_row
         try:
-            for rows in read(table, file):
-                if wanted := overlap(range(first, first + len(rows)), unread):
-                    unread = range(wanted.stop, unread.stop)
-                    yield rows.slice(wanted.start - first, len(wanted))
-                if not unread:
-                    break
-                first += len(rows)
+            for rows in read(table, file, unread):
+                unread = unread[len(rows) :]
+                yield rows
         except FileNotFoundError:
             table = open_newest()
             # A file that is still listed has either been deleted by the user, or has just got its final name.

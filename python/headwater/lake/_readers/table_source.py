@@ -287,8 +287,9 @@ class TableSource(ProjectedSource):
         columns = whole.schema.columns_of(fields)
         files = [file for file in files if _may_match(whole, selection, file)]
 
-        def read_file(version: Table, file: DataFile) -> Iterator[pa.RecordBatch]:
-            return (pa.record_batch(rows.renamed(fields)) for rows in read(version, file, columns, stored, whole))
+        def read_file(version: Table, file: DataFile, positions: range) -> Iterator[pa.RecordBatch]:
+            for rows in read(version, file, columns, stored, whole, positions):
+                yield pa.record_batch(rows.renamed(fields))
 
         done = 0
         total = sum(file.rows for file in files)

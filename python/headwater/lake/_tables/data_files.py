@@ -38,8 +38,14 @@ READ_ROWS_MAX = 65_536
 NULL_BYTES_MAX = 64 << 20
 
 
-def read(table: Table, file: DataFile, columns: TableColumns, before: State, after: State) -> Iterator[TableRows]:
-    """Yields the rows of a file of the state `before` with `columns`, which are some of those of `after`."""
+def read(
+    table: Table, file: DataFile, columns: TableColumns, before: State, after: State, positions: range | None = None
+) -> Iterator[TableRows]:
+    """Yields the rows of a file of the state `before` with `columns`, which are some of those of `after`.
+
+    Args:
+        positions: those of `file.positions` to read; by default, all.
+    """
 
     def read_range(start: int, end: int) -> bytes:
         source.seek(start)
@@ -60,9 +66,10 @@ def read(table: Table, file: DataFile, columns: TableColumns, before: State, aft
     constants = [known.values[name] for name in constant_columns.names]
     field_count = max(len(columns.types()), len(stored.types()), 1)
     rows_max = min(READ_ROWS_MAX, 1 + NULL_BYTES_MAX // (16 * field_count))
+    indexes = None if positions is None else (positions.start - file.first_row, positions.stop - file.first_row)
     with table.open(file) as source:
         try:
-            reader = TableReader(source.seek(0, os.SEEK_END), read_range, stored, rows_max)
+            reader = TableReader(source.seek(0, os.SEEK_END), read_range, stored, rows_max, indexes)
             batches = (rows.with_constants(constant_columns, constants) for rows in reader)
             if is_outdated:
                 batches = (migrated(rows) for rows in batches)

@@ -29,6 +29,7 @@ pub struct FileRows {
 
 impl FileRows {
     /// Opens a file of `size` bytes, to read those of `columns` that it has, in batches of up to `rows_max` rows.
+    /// With `rows`, it only reads the rows at these indexes.
     ///
     /// # Errors
     /// [`ExportError::Parquet`], and those of `read`.
@@ -37,6 +38,7 @@ impl FileRows {
         read: Box<ReadRange>,
         columns: &TableColumns,
         rows_max: usize,
+        rows: Option<Range<usize>>,
     ) -> Result<Self, ExportError> {
         let footer = Arc::new(footer(size, &*read)?);
         let schema = footer.file_metadata().schema_descr();
@@ -47,9 +49,12 @@ impl FileRows {
         });
         // Other programs compact tables too, and store Arrow types such as views and dictionaries.
         let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
-        let decoder = ParquetPushDecoderBuilder::try_new_decoder_with_options(footer.clone(), options)?
+        let mut decoder = ParquetPushDecoderBuilder::try_new_decoder_with_options(footer.clone(), options)?
             .with_projection(ProjectionMask::roots(schema, selected))
             .with_batch_size(fitting.fold(rows_max, usize::min));
+        if let Some(rows) = rows {
+            decoder = decoder.with_offset(rows.start).with_limit(rows.len());
+        }
         Ok(FileRows { decoder: decoder.build()?, read })
     }
 

@@ -47,7 +47,7 @@ fn bytes_of(disk: &Disk) -> Bytes {
 fn read(file: Bytes, columns: &TableColumns) -> Vec<RecordBatch> {
     let size = file.len() as u64;
     let read = move |range: std::ops::Range<u64>| Ok(file.slice(range.start as usize..range.end as usize));
-    let mut rows = FileRows::open(size, Box::new(read), columns, 30).unwrap();
+    let mut rows = FileRows::open(size, Box::new(read), columns, 30, None).unwrap();
     std::iter::from_fn(|| rows.next_batch().unwrap()).collect()
 }
 

@@ -345,15 +345,17 @@ impl TableReader {
         read: Py<PyAny>,
         columns: &TableColumns,
         rows_max: usize,
+        rows: Option<(usize, usize)>,
     ) -> PyResult<Self> {
+        let rows = rows.map(|(start, end)| start..end);
         let read = move |range: Range<u64>| {
             let bytes = Python::attach(|py| -> PyResult<PyBackedBytes> {
                 Ok(read.bind(py).call1((range.start.min(size), range.end.min(size)))?.extract()?)
             });
             bytes.map(bytes::Bytes::from_owner).map_err(|error| ExportError::Read(error.into()))
         };
-        let rows = run(py, |_| FileRows::open(size, Box::new(read), &columns.0, rows_max))?;
-        Ok(Self(Batches::File(Box::new(Mutex::new(rows)))))
+        let file = run(py, |_| FileRows::open(size, Box::new(read), &columns.0, rows_max, rows))?;
+        Ok(Self(Batches::File(Box::new(Mutex::new(file)))))
     }
 
     fn __iter__(this: Py<Self>) -> Py<Self> {
