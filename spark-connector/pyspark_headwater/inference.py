@@ -12,6 +12,7 @@ import pyarrow as pa
 
 from pyspark_headwater.cluster import Origin, open_origin, plan_of
 from pyspark_headwater.errors import OptionError, warn
+from pyspark_headwater.formats import SIMPLE_FORMATS
 from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.selection import selections
 from pyspark_headwater.subscription import Assigned, TopicPartition
@@ -70,8 +71,10 @@ def find_fields(read: ReadOptions) -> Fields:
         with _notice_if_slow(offset_count):
             fields = fields_of(plans)
         return in_stable_order(fields, read) if read.schema_inference else fields
-    if read.infers_values or (read.decoding.key_format and read.key_schema is None):
-        # A simple format or an `.avsc` file fixes the types, but a scan only tells them after it has seen a record.
+    values_follow_file = read.decoding.value_definition and read.infers_values
+    keys_follow_file = read.decoding.key_definition and read.key_schema is None
+    if values_follow_file or keys_follow_file:
+        # An `.avsc` or `.proto` file fixes the types, but a scan only tells them after it has seen a record.
         origin = open_origin(read)
         topic, number = _subscribed(read, origin)[0]
         plan = origin.plan(topic, partitions=[number], start=-1, **options)
@@ -83,7 +86,14 @@ def find_fields(read: ReadOptions) -> Fields:
 
 def scan_options(read: ReadOptions) -> dict[str, Any]:
     """Returns the options of the plans for `fields_of`."""
-    options = read.decoding.arguments(read.value_format, read.value_schema, read.key_schema)
+    # A simple format is also a type. Inference would only find it once a record has a value or a key.
+    values = read.value_schema
+    if read.value_format in SIMPLE_FORMATS:
+        values = values or f"value {read.value_format}"
+    keys = read.key_schema
+    if read.decoding.key_format in SIMPLE_FORMATS:
+        keys = keys or read.decoding.key_format
+    options = read.decoding.arguments(read.value_format, values, keys)
     return options | {"columns": ["__key", "__fields"], "bad_rows": read.bad_rows}
 
 

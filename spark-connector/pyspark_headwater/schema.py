@@ -220,7 +220,8 @@ class Layout:
             if read.value_schema or read.key_schema or read.value_sample or lacks_included:
                 warn(
                     "`.schema(…)` overrides includeColumns, includeMetadata, valueSample, and the types in valueSchema "
-                    "and keySchema"
+                    "and keySchema",
+                    hint="name the columns in the schema, as in `__tombstone boolean`" if lacks_included else None,
                 )
             values = pa.schema(map(headwater_field, fields)) if fields or has_reports else None
             decodes_keys = read.decoding.key_format and "__key" in sources

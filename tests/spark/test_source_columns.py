@@ -38,6 +38,20 @@ def test_only_inference_adds_the_column_of_keys(
     assert frame.rows("n", "__key") == [(1, key)]
 
 
+@pytest.mark.parametrize(
+    ("format", "encoded", "decoded"),
+    [("string", b"a", "a"), ("short", b"\0\7", 7), ("long", bytes(8), 0), ("float", bytes(4), 0.0)],
+)
+def test_a_simple_format_is_the_type_before_any_key_or_value(
+    bootstrap: str, topic: str, format: str, encoded: bytes, decoded: Any
+) -> None:
+    send(bootstrap, topic, None)
+    frame = Frame(bootstrap, subscribe=topic, valueFormat=format, keyFormat=format)
+    assert [frame.schema[name].dataType.typeName() for name in ("value", "__key")] == [format] * 2
+    send(bootstrap, topic, encoded, key=encoded)
+    assert frame.rows("value", "__key") == [(None, None), (decoded, decoded)]
+
+
 @inferred_or_chosen
 def test_one_option_adds_all_metadata(bootstrap: str, topic: str, types: dict[str, str]) -> None:
     send(bootstrap, topic, {"n": 1}, key="a")
