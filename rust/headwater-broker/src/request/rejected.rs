@@ -2,7 +2,7 @@
 //!
 //! A producer has several batches in flight, and the cause of an error can end between two of them, as when this broker
 //! becomes the leader. The log would then reject the later batch as out of order. librdkafka reacts with a new epoch,
-//! which duplicates the batches that the old leader has stored. If the log does not know the producer yet, it would even
+//! which duplicates the batches that old leaders have stored. If the log does not know the producer yet, it would even
 //! accept the later batch, and then never the earlier one.
 //!
 //! So the batch that directly follows a rejected one gets the same error, until the producer sends the rejected one again.
@@ -59,14 +59,28 @@ struct RejectedBatch {
     code: ErrorCode,
 }
 
+/// How a batch relates to the rejected ones of its producer and partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Attempt {
+    /// It has nothing to do with them.
+    First,
+    /// It directly follows one that got this error, and that has not been sent again.
+    AfterRejected(ErrorCode),
+    /// It is one of them.
+    Retry,
+}
+
 impl RejectedBatches {
-    /// Returns the error of the batch before this one, if that was rejected and has not been sent again.
-    pub(crate) fn take_error(&mut self, partition: impl Hash, batch: Sequences) -> Option<ErrorCode> {
+    /// Classifies a new batch, and forgets the earlier rejection.
+    pub(crate) fn take(&mut self, partition: impl Hash, batch: Sequences) -> Attempt {
         if self.by_key.is_empty() {
-            return None;
+            return Attempt::First;
         }
-        let earlier = self.by_key.remove(&batch.key(partition))?;
-        (earlier.next_sequence == batch.first).then_some(earlier.code)
+        match self.by_key.remove(&batch.key(partition)) {
+            Some(rejected) if batch.first == rejected.next_sequence => Attempt::AfterRejected(rejected.code),
+            Some(rejected) if batch.first < rejected.next_sequence => Attempt::Retry,
+            _ => Attempt::First,
+        }
     }
 
     /// Notes that a batch was not appended.
@@ -100,7 +114,7 @@ mod tests {
             assert!(rejected.by_key.len() <= REJECTIONS_MAX);
         }
         for partition in count - REJECTIONS_MAX / 2..count {
-            assert_eq!(rejected.take_error(partition, batch(0)), Some(code));
+            assert_eq!(rejected.take(partition, batch(0)), Attempt::AfterRejected(code));
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use headwater_env::sim;
+use headwater_protocol::messages::api_versions::ApiVersionsRequest;
 use headwater_protocol::messages::produce::{PartitionProduceData, ProduceRequest};
 use headwater_protocol::{ErrorCode, Uuid};
 use headwater_record::{BatchBuilder, Compression, RecordHeader};
@@ -281,6 +282,34 @@ async fn the_batches_after_a_rejected_one_get_its_retriable_error_once() {
     let gap = produce(&mut client, "t", 0, sequenced(id, 3, &["d"])).await;
     assert_eq!(code_of(&gap), ErrorCode::OutOfOrderSequenceNumber);
     assert_eq!(produce_ok(&mut client, "t", 0, sequenced(id, 2, &["c"])).await, 2);
+}
+
+#[tokio::test]
+async fn librdkafka_may_retry_once_before_a_gap_is_reported() {
+    let server = Server::start().await;
+    let mut client = server.tcp().await;
+    let hello = ApiVersionsRequest {
+        client_software_name: "librdkafka".into(),
+        client_software_version: "2".into(),
+        ..ApiVersionsRequest::default()
+    };
+    client.call(&hello, 3).await;
+    create_topic(&mut client, "t", 1, &[]).await;
+    let id = client.call(&init_producer(), 4).await.producer_id;
+    for (sequence, expected) in [
+        (0, ErrorCode::None),
+        // This batch has overtaken the one before it.
+        (2, ErrorCode::NotLeaderOrFollower),
+        (1, ErrorCode::None),
+        (2, ErrorCode::None),
+        // The batch before these never comes.
+        (4, ErrorCode::NotLeaderOrFollower),
+        (5, ErrorCode::NotLeaderOrFollower),
+        (4, ErrorCode::OutOfOrderSequenceNumber),
+    ] {
+        let response = produce(&mut client, "t", 0, sequenced(id, sequence, &["a"])).await;
+        assert_eq!(code_of(&response), expected, "sequence {sequence}");
+    }
 }
 
 #[tokio::test]

@@ -45,7 +45,7 @@ use crate::partition::{Acks, LocalPartitions, Partition, PartitionTable, WriteEr
 use crate::request::authorize::{Operation, Resource, authorize, is_allowed};
 use crate::request::call::Call;
 use crate::request::context::{Order, RequestContext};
-use crate::request::rejected::Sequences;
+use crate::request::rejected::{Attempt, Sequences};
 use crate::request::reply::{HandlerError, Reply};
 use crate::server::quotas::QuotaUsage;
 
@@ -131,28 +131,19 @@ pub(crate) async fn handle(mut call: Call, request: ProduceRequest, parts: &Part
     // No waiting before the last append, except to join a transaction or to check a batch on the blocking pool. The
     // connection's next request is then held back.
     join_transaction(&call, parts.transactions, &params, &mut entries).await;
-    let connection = call.context.connection.clone();
-    let rejected = &connection.rejected_batches;
     let mut written = Vec::with_capacity(entries.len());
-    for (index, Entry { target, sequences, mut write }) in (1..).zip(entries) {
+    for (index, Entry { target, sequences, write }) in (1..).zip(entries) {
         if index % BATCHES_PER_TURN == 0 {
             let _hold = call.order.hold();
             tokio::task::yield_now().await;
         }
-        let earlier_error = sequences.and_then(|batch| rejected.lock().take_error(&target, batch));
-        if let Some(code) = earlier_error
-            && write.is_ok()
-        {
-            write = Err(Rejection::new(
-                code,
-                "the batch before this one was rejected, and must be sent again first",
-            ));
-        }
+        let rejected = &call.context.connection.rejected_batches;
+        let attempt = sequences.map_or(Attempt::First, |batch| rejected.lock().take(&target, batch));
         let outcome = match write {
             Ok(write) => {
                 let metrics = write.partition.topic_metrics().clone();
                 metrics.produces.inc();
-                let appended = append(&call, parts, &params, write).await;
+                let appended = append_in_order(&call, parts, &params, write, attempt).await;
                 if appended.is_err() {
                     metrics.produces_failed.inc();
                 }
@@ -292,6 +283,29 @@ async fn protect_schemas(call: &Call, registry: &Service) -> Result<(), Rejectio
     let message =
         "the schema registry uses this topic, so a direct write needs Alter on the cluster; use its API";
     Err(Rejection::new(ErrorCode::TopicAuthorizationFailed, message))
+}
+
+/// Appends a batch, unless it has overtaken one that its producer must send again. See [`crate::request::rejected`].
+async fn append_in_order(
+    call: &Call,
+    parts: &Parts<'_>,
+    params: &ProduceParams,
+    write: Write,
+    attempt: Attempt,
+) -> Result<AppendedBatch, Rejection> {
+    let too_early = |code| Rejection::new(code, "an earlier batch of this producer must be sent again first");
+    if let Attempt::AfterRejected(code) = attempt {
+        return Err(too_early(code));
+    }
+    let outcome = append(call, parts, params, write).await;
+    // librdkafka can send a batch to the new leader just before it learns that the old leader has rejected the batch
+    // before it. After a retriable error, it sends both in order. If the gap is real, the retry reports it.
+    let has_gap =
+        outcome.as_ref().is_err_and(|rejection| rejection.code == ErrorCode::OutOfOrderSequenceNumber);
+    if has_gap && attempt == Attempt::First && call.context.connection.is_from_librdkafka() {
+        return Err(too_early(ErrorCode::NotLeaderOrFollower));
+    }
+    outcome
 }
 
 /// Checks a batch and appends it to the leader's log.
