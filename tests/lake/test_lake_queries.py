@@ -80,9 +80,9 @@ def own_reads(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     paths = []
     read = table_source.read
 
-    def noted(table: Any, file: Any, *arguments: Any) -> Any:
+    def noted(table: Any, file: Any, *arguments: Any, **options: Any) -> Any:
         paths.append(file.path)
-        return read(table, file, *arguments)
+        return read(table, file, *arguments, **options)
 
     monkeypatch.setattr(table_source, "read", noted)
     return paths

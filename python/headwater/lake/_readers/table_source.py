@@ -288,7 +288,7 @@ class TableSource(ProjectedSource):
         files = [file for file in files if _may_match(whole, selection, file)]
 
         def read_file(version: Table, file: DataFile, positions: range) -> Iterator[pa.RecordBatch]:
-            for rows in read(version, file, columns, stored, whole, positions):
+            for rows in read(version, file, columns, stored, whole, positions=positions):
                 yield pa.record_batch(rows.renamed(fields))
 
         done = 0

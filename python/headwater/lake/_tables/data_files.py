@@ -39,7 +39,7 @@ NULL_BYTES_MAX = 64 << 20
 
 
 def read(
-    table: Table, file: DataFile, columns: TableColumns, before: State, after: State, positions: range | None = None
+    table: Table, file: DataFile, columns: TableColumns, before: State, after: State, *, positions: range | None = None
 ) -> Iterator[TableRows]:
     """Yields the rows of a file of the state `before` with `columns`, which are some of those of `after`.
 
