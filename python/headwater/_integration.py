@@ -192,7 +192,7 @@ class CommonSchemas(NamedTuple):
     keys: InferredSchema | None
     columns: pa.Schema
     inference: Inference | None
-    #: Whether inference has found plain JSON without any key.
+    #: Whether inference has found records, and none of them has a key.
     is_keyless: bool
 
 
@@ -209,8 +209,7 @@ def common_schemas(plans: Sequence[ReadPlan], earlier: Inference | None = None) 
         plan = other.after(plan.inference)
     columns = pa.schema(plan)
     inference = plan.inference
-    is_plain = bool(inference and inference.records and not inference.has_schemas)
-    is_keyless = is_plain and "key" in plan.unused_columns
+    is_keyless = bool(inference and inference.records) and "key" in plan.unused_columns
     return CommonSchemas(plan.value_schema, plan.key_schema, columns, inference, is_keyless)
 
 

@@ -35,7 +35,7 @@ class Fields:
     columns: pa.Schema
     #: The result of inference; None if the options give all types.
     inference: Any
-    #: Whether inference has found plain JSON without any key.
+    #: Whether inference has found records, and none of them has a key.
     is_keyless: bool
 
     @property
@@ -50,14 +50,17 @@ class Fields:
     def needed_columns(self, read: ReadOptions) -> list[str]:
         """Returns the optional columns that the records need, so that a DataFrame has them by default."""
         is_inferred = "value" in read.inferred_parts
-        # A stream of plain JSON needs one of these options, and its columns must not depend on the records. It always
-        # gets `__tombstone`, which is never null. It gets no `__key`, because `dropna()` would drop rows without keys.
-        may_be_stream = read.schema_inference or not read.infers_values
-        has_undecoded_keys = self.keys is None and not self.is_keyless
+        # Spark does not say whether `load()` is for a stream, whose columns must not depend on the records. So given
+        # types and `schemaInference` always add `__tombstone`, which is never null. They never add `__key`, because
+        # `dropna()` would then drop all rows without a key.
+        follows_records = is_inferred and not read.schema_inference
+        has_keys = follows_records and not self.is_keyless
+        # A stream with registered types needs no option, and its first tombstone can come after `load()`.
+        expects_tombstones = has_keys and "value" in self.inference.declared_parts
         is_needed = {
             "__type": is_inferred and len(self.values.record_types) > 1,
-            "__tombstone": may_be_stream or (is_inferred and self.values.has_tombstones),
-            "__key": has_undecoded_keys and not may_be_stream,
+            "__tombstone": not follows_records or expects_tombstones or self.values.has_tombstones,
+            "__key": has_keys and self.keys is None,
         }
         return [name for name in is_needed if is_needed[name]]
 
@@ -81,7 +84,7 @@ def find_fields(read: ReadOptions) -> Fields:
     else:
         # A scan with known types does not look at its topic.
         plan = plan_of("-", read, **options)
-    return replace(fields_of([plan]), inference=None, is_keyless=False)
+    return replace(fields_of([plan]), inference=None)
 
 
 def scan_options(read: ReadOptions) -> dict[str, Any]:

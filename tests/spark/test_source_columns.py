@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 import headwater
+import pyarrow as pa
 import pytest
 from pyspark.sql.types import StructType
 from support.spark.rows import scan_rows
@@ -14,6 +15,7 @@ from support.spark.without_jvm import Frame, Query, write
 JSON = {"valueFormat": "json", "startingOffsets": "earliest"}
 METADATA = ["__topic", "__partition", "__offset", "__timestamp", "__timestampType"]
 HEADERS = [{"key": "h", "value": b"1"}]
+AVRO_FILE = '{"type": "record", "name": "Row", "fields": [{"name": "value", "type": "string"}]}'
 
 inferred_or_chosen = pytest.mark.parametrize("types", [{}, {"valueSchema": "n long"}], ids=["inferred", "chosen"])
 
@@ -50,6 +52,37 @@ def test_a_simple_format_is_the_type_before_any_key_or_value(
     assert [frame.schema[name].dataType.typeName() for name in ("value", "__key")] == [format] * 2
     send(bootstrap, topic, encoded, key=encoded)
     assert frame.rows("value", "__key") == [(None, None), (decoded, decoded)]
+
+
+@pytest.mark.parametrize(
+    ("options", "encoded"),
+    [({"valueFormat": "string"}, b"a"), ({"valueFormat": "avro", "valueSchema": AVRO_FILE}, b"\2a")],
+    ids=["simple format", "schema file"],
+)
+@pytest.mark.parametrize("key", [None, b"Oslo"])
+def test_types_from_the_options_give_the_same_columns_for_any_records(
+    bootstrap: str, topic: str, options: dict[str, str], encoded: bytes, key: bytes | None
+) -> None:
+    send(bootstrap, topic, encoded, key=key)
+    frame = Frame(bootstrap, subscribe=topic, **options)
+    assert frame.schema.names == ["value", "__tombstone"]
+    assert frame.rows(*frame.schema.names) == [("a", False)]
+    assert Frame(bootstrap, subscribe=topic, includeColumns="__key", **options).rows("__key") == [(key,)]
+
+
+def test_registered_types_without_keys_give_only_the_fields(bootstrap: str, topic: str) -> None:
+    with headwater.Producer(bootstrap) as producer:
+        producer.send_arrow(topic, pa.table({"n": [1]}), value_format="avro")
+    assert Frame(bootstrap, subscribe=topic, valueFormat="avro").schema.names == ["n"]
+
+
+def test_a_stream_of_registered_types_has_keys_and_later_tombstones(bootstrap: str, topic: str) -> None:
+    with headwater.Producer(bootstrap) as producer:
+        producer.send_arrow(topic, pa.table({"n": [1], "__key": ["a"]}), value_format="avro")
+    query = Query(bootstrap, subscribe=topic, valueFormat="avro", startingOffsets="earliest")
+    assert query.run() == [{"n": 1, "__key": b"a", "__tombstone": False}]
+    send(bootstrap, topic, None, key="a")
+    assert query.run() == [{"n": None, "__key": b"a", "__tombstone": True}]
 
 
 @inferred_or_chosen

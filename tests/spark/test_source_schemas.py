@@ -76,7 +76,7 @@ def test_columns_do_not_depend_on_the_retained_records(shop: Shop) -> None:
     shop.send("a", shop.avro("a-value", z=3, y=2), shop.avro("a-key", id=2))
     formats = {"keyFormat": "avro", "valueFormat": "avro"}
     schema = shop.load(**formats).schema
-    assert schema.names[:4] == ["x", "y", "z", "__key"]
+    assert schema.names == ["x", "y", "z", "__tombstone", "__key"]
     for offset in (1, 2):
         with headwater.Admin(shop.broker) as admin:
             admin.delete_records({("a", 0): offset})

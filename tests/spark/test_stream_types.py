@@ -124,7 +124,7 @@ def test_a_registered_json_schema_needs_no_option() -> None:
     with headwater.Broker() as broker, SchemaRegistryClient({"url": broker.schema_registry_url}) as registry:
         send(broker, "t", registry.register_schema("t-value", schema).to_bytes(5, "big") + b'{"n": 1}')
         query = Query(str(broker.bootstrap_servers), subscribe="t", **JSON | {"valueFormat": "json-schema"})
-        assert query.run() == [{"n": 1, "__key": None}]
+        assert query.run() == [{"n": 1}]
 
 
 @pytest.mark.parametrize(
@@ -172,7 +172,7 @@ def test_the_types_of_a_registry_need_no_option_and_do_not_change(bootstrap: str
     first.run()
     send_avro(n=pa.array([2], pa.int32()), note=pa.array(["new"]))
     second = Query(bootstrap, **options).after(first.end)
-    assert second.run() == [{"n": 2, "note": "new", "__key": None}]
+    assert second.run() == [{"n": 2, "note": "new"}]
     finished = second.end
 
     send_avro(n=pa.array([2**40]), note=pa.array(["wide"]))
