@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import json
 import os
 import pickle
@@ -11,6 +12,7 @@ import subprocess
 import sys
 import threading
 import time
+import warnings
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
@@ -149,6 +151,24 @@ def test_a_worker_follows_a_recreated_topic(work):
         for partition in range(2):
             producer.produce(work.name, "new", partition=partition)
     assert deliveries(take(queue, 2)) == [(0, 1), (0, 1)]
+
+
+@pytest.mark.filterwarnings("ignore:no records yet")
+def test_an_unknown_error_of_a_fetch_is_only_a_warning(distant):
+    _, relay = distant
+    # In an answer to ShareFetch, a partition's error is followed by a null message, another error, and its message.
+    only_partition = b"\2" + bytes(4)
+    with ExitStack() as stack:
+        work = Work(relay.address, "unready", stack)
+        topic_id = work.admin.describe_topic(work.name).topic_id
+        start = base64.urlsafe_b64decode(topic_id + "==") + only_partition
+        relay.edit = lambda answer: answer.replace(start + bytes(6), start + b"\xff\xff" + bytes(4))
+        queue = work.worker()
+        with warnings.catch_warnings(record=True, action="always") as caught:
+            until(lambda: queue.poll(timeout=0.2) or any("UNKNOWN_SERVER_ERROR" in str(w.message) for w in caught))
+        relay.edit = lambda answer: answer
+        work.add("a")
+        assert take(queue)[0].value == b"a"
 
 
 def test_more_workers_than_partitions_each_take_only_what_they_ask_for(work):

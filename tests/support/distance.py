@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Self
 
@@ -25,10 +25,12 @@ class Relay:
             Opening a connection counts too. Requests that wait at the same time count once.
         requests: their number.
         received_bytes: the size of all answers.
+        edit: changes each answer, to imitate another broker.
     """
 
     def __init__(self, delay_seconds: float) -> None:
         self.target = ""
+        self.edit: Callable[[bytes], bytes] = lambda answer: answer
         self._delay = delay_seconds
         self.reset()
         self._loop = asyncio.new_event_loop()
@@ -63,7 +65,7 @@ class Relay:
                 await asyncio.sleep(at - time.monotonic())
                 self.round_trips = max(self.round_trips, depth)
                 self.received_bytes = self.received_bytes + len(answer)
-                client.write(answer)
+                client.write(self.edit(answer))
 
         handshake = self.round_trips + 1
         with suppress(OSError, ExceptionGroup):

@@ -277,7 +277,8 @@ impl Shared {
     /// Passes an error to the next poll, unless a retry can solve it. The tasks keep trying in both cases.
     fn report(&self, error: ClientError) {
         tracing::debug!(group = self.config.group_id, %error, "share group request failed");
-        if error.is(ErrorCode::ShareSessionLimitReached) {
+        // Apache Kafka can answer a fetch from a new topic with an unknown error. Its own client also only warns.
+        if error.is(ErrorCode::ShareSessionLimitReached) || error.is(ErrorCode::UnknownServerError) {
             self.state.lock().warnings.insert(error.context("no records yet, still retrying"));
         } else if !error.retriable() {
             self.state.lock().error = Some(error);
