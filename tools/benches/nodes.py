@@ -118,7 +118,14 @@ def abandon(producer: headwater.Producer) -> None:
 
 
 def is_in_sync(admin: headwater.Admin) -> bool:
-    return all(len(partition.isr) == REPLICAS for partition in admin.describe_topic(TOPIC).partitions)
+    try:
+        topic = admin.describe_topic(TOPIC)
+    except headwater.errors.BrokerError as error:
+        # In a large cluster, the node that answers may not have heard of the new topic yet.
+        if error.code == "UNKNOWN_TOPIC_OR_PARTITION":
+            return False
+        raise
+    return all(len(partition.isr) == REPLICAS for partition in topic.partitions)
 
 
 def measure(machines: Sequence[Machine], rounds: int, seconds: float, results: Results) -> None:
