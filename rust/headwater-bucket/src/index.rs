@@ -275,7 +275,7 @@ pub(crate) fn are_ordered(extents: &[Extent]) -> bool {
 }
 
 pub(crate) fn encode(value: &(impl Serialize + ?Sized)) -> Vec<u8> {
-    postcard::to_allocvec(value).expect("all lengths are known")
+    postcard::to_vec(value).expect("all lengths are known")
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(place: &Place, bytes: &[u8]) -> Result<T> {

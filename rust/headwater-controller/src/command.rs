@@ -325,7 +325,9 @@ fn each<I, T, X>(
 
 /// Encodes a command or a reply.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, ProposeError> {
-    postcard::to_extend(value, vec![VERSION]).map_err(|error| ProposeError::Defect(error.to_string()))
+    let mut bytes = vec![VERSION];
+    postcard::to_extend(value, &mut bytes).map_err(|error| ProposeError::Defect(error.to_string()))?;
+    Ok(bytes)
 }
 
 /// Decodes what [`encode`] returned; `None` for the encoding of a newer version.

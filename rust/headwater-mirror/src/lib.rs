@@ -246,10 +246,10 @@ impl Change {
 /// Encodes a type of this crate.
 pub fn encode(value: &impl Serialize) -> Vec<u8> {
     // Only sequences of unknown length can fail, and these types have none.
-    postcard::to_extend(value, Vec::new()).unwrap_or_default()
+    postcard::to_vec(value).unwrap_or_default()
 }
 
 /// Decodes what [`encode`] returned; `None` for invalid bytes.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    postcard::take_from_bytes(bytes).ok().and_then(|(value, rest)| rest.is_empty().then_some(value))
+    postcard::from_bytes_exact(bytes).ok()
 }

@@ -283,7 +283,7 @@ impl<'a> Json<'a> {
         let mut escaped = false;
         let mut at = start + 1;
         loop {
-            let Some(found) = search::find(self.text, at, [b'"', b'\\']) else {
+            let Some(found) = search::find(self.text, at, *b"\"\\") else {
                 self.at = self.text.len();
                 return Err(self.malformed("expected `\"`"));
             };
@@ -461,7 +461,7 @@ impl<'a> Text<'a> {
     pub(crate) fn resolve_to(&self, out: &mut String) -> Result<(), &'static str> {
         let mut rest = self.inner();
         if self.escaped {
-            while let Some(at) = search::find(rest, 0, [b'\\']) {
+            while let Some(at) = search::find(rest, 0, *b"\\") {
                 out.push_str(checked(&rest[..at])?);
                 let (char, length) = escape(&rest[at + 1..])?;
                 out.push(char);

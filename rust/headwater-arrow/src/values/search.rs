@@ -198,7 +198,7 @@ mod long {
             let plain = rest().take_while(|byte| !matches!(byte, ..b' ' | b'"' | b'\\')).count();
             prop_assert_eq!(plain_end(&text, start), start + plain);
             let found = rest().position(|byte| b"\"\\".contains(byte)).map(|at| start + at);
-            prop_assert_eq!(find(&text, start, [b'"', b'\\']), found);
+            prop_assert_eq!(find(&text, start, *b"\"\\"), found);
             let digits = rest().take_while(|byte| byte.is_ascii_digit());
             let append = |number: u64, digit: &u8| number.wrapping_mul(10).wrapping_add((digit - b'0').into());
             prop_assert_eq!(append_digits(7, &text, start), (digits.clone().fold(7, append), start + digits.count()));

@@ -194,8 +194,9 @@ pub(crate) struct RecordsResponse {
 
 /// Encodes the body of a message.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
+    let mut bytes = vec![VERSION];
     // Cannot fail: it writes to memory, and postcard supports all types used here.
-    postcard::to_extend(value, vec![VERSION]).map(Bytes::from).unwrap_or_default()
+    postcard::to_extend(value, &mut bytes).map(|()| Bytes::from(bytes)).unwrap_or_default()
 }
 
 /// Decodes the output of [`encode`]. Returns `None` for anything else.

@@ -109,11 +109,12 @@ fn decode(bytes: &[u8]) -> Option<BTreeSet<(Uuid, i32)>> {
     {
         return None;
     }
-    let entry = |entry: &[u8]| -> Option<(Uuid, i32)> {
+    let entry = |entry: &[u8; ENTRY_BYTES]| -> Option<(Uuid, i32)> {
         let (id, partition) = entry.split_first_chunk::<16>()?;
         Some((Uuid::from_bytes(*id), i32::from_be_bytes(partition.try_into().ok()?)))
     };
-    entries.chunks_exact(ENTRY_BYTES).map(entry).collect()
+    let (entries, _) = entries.as_chunks();
+    entries.iter().map(entry).collect()
 }
 
 #[cfg(test)]

@@ -295,7 +295,7 @@ async fn more_acknowledged(acknowledged: &Acknowledged) {
 /// Writes numbered values and stores those that were acknowledged.
 async fn keep_producing(env: SimEnv, producer: Arc<Producer>, number: usize, acknowledged: Acknowledged) {
     let topic = producer.topic(TOPIC).unwrap();
-    for n in 0.. {
+    for n in 0..i32::MAX {
         sleep(Duration::from_millis(env.random_below(50))).await;
         let value = format!("{number}/{n:06}");
         let partition = Some(n % PARTITIONS);

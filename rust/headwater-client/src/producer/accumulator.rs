@@ -402,7 +402,7 @@ impl Accumulator {
 
     fn reserve(&self, bytes: usize) -> bool {
         let take = |used| self.room_for(used, bytes).then_some(used + bytes);
-        self.memory_used.fetch_update(Ordering::AcqRel, Ordering::Relaxed, take).is_ok()
+        self.memory_used.try_update(Ordering::AcqRel, Ordering::Relaxed, take).is_ok()
     }
 
     /// One batch is always allowed; otherwise, with `batch.size` above `buffer.memory`, nothing could be sent.

@@ -8,13 +8,14 @@
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, VoteRequest,
     VoteResponse,
 };
 
 use super::snapshot::{Meta, decode_meta_fields, encode_meta_fields};
 use super::types::{
-    RaftVote, TypeConfig, decode_entry, decode_log_id, decode_vote, encode_entry, encode_log_id, encode_vote,
+    RaftLogId, RaftVote, TypeConfig, decode_entry, decode_log_id, decode_vote, encode_entry, encode_log_id,
+    encode_vote,
 };
 use crate::peer::QUORUM;
 use crate::records::{Decoder, Encoder, RecordError};
@@ -24,6 +25,11 @@ const VOTE: u8 = 2;
 const PRE_VOTE: u8 = 3;
 const SNAPSHOT: u8 = 4;
 const TRANSFER: u8 = 5;
+
+// The responses to entries.
+const ACCEPTED: u8 = 0;
+const CONFLICT: u8 = 2;
+const HIGHER_VOTE: u8 = 3;
 
 /// Minimum size of an encoded entry: log id and kind.
 const ENTRY_SIZE_MIN: usize = 4 + 17;
@@ -102,7 +108,7 @@ pub(super) fn encode_request(target: u64, request: &Request) -> Bytes {
         Request::Vote(vote) | Request::PreVote(vote) => {
             encode_vote(&mut encoder, &vote.vote);
             encoder.option(vote.last_log_id.as_ref(), encode_log_id);
-            encoder.bool(vote.leadership_transfer);
+            encoder.bool(vote.leadership_transfer_from.is_some());
         }
         Request::Snapshot(piece) => {
             encode_vote(&mut encoder, &piece.vote);
@@ -121,7 +127,9 @@ pub(super) fn encode_request(target: u64, request: &Request) -> Bytes {
 }
 
 /// Decodes what [`encode_request`] returned, without its first byte: the target member, and the request.
-pub(super) fn decode_request(bytes: &Bytes) -> Result<(u64, Request), RecordError> {
+///
+/// `own` is the current vote of the receiver.
+pub(super) fn decode_request(bytes: &Bytes, own: RaftVote) -> Result<(u64, Request), RecordError> {
     let mut decoder = Decoder::new(bytes);
     let kind = decoder.u8()?;
     let target = decoder.u64()?;
@@ -136,12 +144,15 @@ pub(super) fn decode_request(bytes: &Bytes) -> Result<(u64, Request), RecordErro
             })?,
         }),
         VOTE | PRE_VOTE => {
-            let vote = VoteRequest {
-                vote: decode_vote(&mut decoder)?,
-                last_log_id: decoder.option(decode_log_id)?,
-                leadership_transfer: decoder.bool()?,
-            };
-            if kind == VOTE { Request::Vote(vote) } else { Request::PreVote(vote) }
+            let vote = decode_vote(&mut decoder)?;
+            let last_log_id = decoder.option(decode_log_id)?;
+            let is_transfer = decoder.bool()?;
+            // A transfer overrides only the lease of the leader that started it. The message need not name that
+            // leader: it is the only one of the term before the candidate's.
+            let follows_own_term = own.leader_id.term.checked_add(1) == Some(vote.leader_id.term);
+            let leadership_transfer_from = (is_transfer && follows_own_term).then_some(own);
+            let request = VoteRequest { vote, last_log_id, leadership_transfer_from };
+            if kind == VOTE { Request::Vote(request) } else { Request::PreVote(request) }
         }
         SNAPSHOT => {
             let vote = decode_vote(&mut decoder)?;
@@ -162,31 +173,34 @@ pub(super) fn decode_request(bytes: &Bytes) -> Result<(u64, Request), RecordErro
     Ok((target, request))
 }
 
-pub(super) fn encode_append_response(response: &AppendEntriesResponse<TypeConfig>) -> Bytes {
+/// Encodes the response to entries. It has no log ids, because a member accepts or rejects a request as a whole.
+pub(super) fn encode_append_response(response: &AppendResult<TypeConfig>) -> Bytes {
     let mut encoder = Encoder::new();
     match response {
-        AppendEntriesResponse::Success => encoder.u8(0),
-        AppendEntriesResponse::PartialSuccess(upto) => {
-            encoder.u8(1);
-            encoder.option(upto.as_ref(), encode_log_id);
-        }
-        AppendEntriesResponse::Conflict => encoder.u8(2),
-        AppendEntriesResponse::HigherVote(vote) => {
-            encoder.u8(3);
+        Ok(_) => encoder.u8(ACCEPTED),
+        Err(AppendError::Conflict { .. }) => encoder.u8(CONFLICT),
+        Err(AppendError::HigherVote(vote)) => {
+            encoder.u8(HIGHER_VOTE);
             encode_vote(&mut encoder, vote);
         }
     }
     encoder.into_bytes().into()
 }
 
-pub(super) fn decode_append_response(bytes: &[u8]) -> Result<AppendEntriesResponse<TypeConfig>, RecordError> {
+/// Decodes the response to a request whose entries follow `previous` and end with `last`.
+pub(super) fn decode_append_response(
+    bytes: &[u8],
+    previous: Option<RaftLogId>,
+    last: Option<RaftLogId>,
+) -> Result<AppendResult<TypeConfig>, RecordError> {
     let mut decoder = Decoder::new(bytes);
-    let response = match decoder.u8()? {
-        0 => AppendEntriesResponse::Success,
-        1 => AppendEntriesResponse::PartialSuccess(decoder.option(decode_log_id)?),
-        2 => AppendEntriesResponse::Conflict,
-        3 => AppendEntriesResponse::HigherVote(decode_vote(&mut decoder)?),
-        other => return Err(RecordError::Malformed(format!("{other} is not an answer to entries"))),
+    let response = match (decoder.u8()?, previous) {
+        (ACCEPTED, _) => Ok(last.or(previous)),
+        (CONFLICT, Some(log_id)) => Err(AppendError::Conflict { log_id, hint: None }),
+        (HIGHER_VOTE, _) => Err(AppendError::HigherVote(decode_vote(&mut decoder)?)),
+        (other, _) => {
+            return Err(RecordError::Malformed(format!("{other} is not an answer to these entries")));
+        }
     };
     decoder.finish()?;
     Ok(response)
@@ -247,7 +261,7 @@ mod tests {
             leader_commit: None,
         };
         let (target, decoded) =
-            decode_request(&encode_request(9, &Request::Append(append.clone())).slice(1..)).unwrap();
+            decode_request(&encode_request(9, &Request::Append(append.clone())).slice(1..), vote(1)).unwrap();
         let Request::Append(decoded) = decoded else { panic!("{decoded:?}") };
         assert_eq!((target, decoded.entries), (9, append.entries));
         let piece = SnapshotPiece {
@@ -258,29 +272,56 @@ mod tests {
             bytes: Bytes::from_static(b"piece"),
         };
         let (_, decoded) =
-            decode_request(&encode_request(9, &Request::Snapshot(piece.clone())).slice(1..)).unwrap();
+            decode_request(&encode_request(9, &Request::Snapshot(piece.clone())).slice(1..), vote(1))
+                .unwrap();
         assert!(matches!(decoded, Request::Snapshot(found) if found == piece));
     }
 
     #[test]
     fn responses_round_trip() {
+        let previous = log_id(1, 2);
+        let last = log_id(3, 4);
         for response in [
-            AppendEntriesResponse::Success,
-            AppendEntriesResponse::PartialSuccess(Some(log_id(1, 2))),
-            AppendEntriesResponse::Conflict,
-            AppendEntriesResponse::HigherVote(vote(4)),
+            Ok(Some(last)),
+            Err(AppendError::Conflict { log_id: previous, hint: None }),
+            Err(AppendError::HigherVote(vote(4))),
         ] {
-            assert_eq!(decode_append_response(&encode_append_response(&response)), Ok(response));
+            let bytes = encode_append_response(&response);
+            assert_eq!(decode_append_response(&bytes, Some(previous), Some(last)), Ok(response));
         }
         let response = VoteResponse { vote: vote(4), vote_granted: true, last_log_id: None };
         assert_eq!(decode_vote_response(&encode_vote_response(&response)), Ok(response));
     }
 
+    #[test]
+    fn a_response_refers_to_the_entries_of_its_request() {
+        let previous = Some(log_id(1, 2));
+        assert_eq!(decode_append_response(&[ACCEPTED], previous, None), Ok(Ok(previous)), "a heartbeat");
+        assert!(
+            decode_append_response(&[CONFLICT], None, None).is_err(),
+            "the start of a log always matches"
+        );
+    }
+
+    #[test]
+    fn a_transfer_overrides_only_the_lease_of_the_leader_that_started_it() {
+        let received = |leadership_transfer_from, own| {
+            let request = VoteRequest { vote: vote(4), last_log_id: None, leadership_transfer_from };
+            let bytes = encode_request(9, &Request::Vote(request)).slice(1..);
+            let Ok((_, Request::Vote(decoded))) = decode_request(&bytes, own) else { panic!("not a vote") };
+            decoded.leadership_transfer_from
+        };
+        assert_eq!(received(Some(vote(3)), vote(3)), Some(vote(3)));
+        assert_eq!(received(Some(vote(3)), vote(2)), None, "an earlier leader");
+        assert_eq!(received(Some(vote(3)), vote(4)), None, "a later leader");
+        assert_eq!(received(None, vote(3)), None, "an ordinary election");
+    }
+
     proptest! {
         #[test]
         fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            let _ = decode_request(&bytes.clone().into());
-            let _ = decode_append_response(&bytes);
+            let _ = decode_request(&bytes.clone().into(), vote(1));
+            let _ = decode_append_response(&bytes, None, None);
             let _ = decode_vote_response(&bytes);
             let _ = decode_snapshot_response(&bytes);
         }

@@ -504,8 +504,7 @@ fn config(identity: &Identity) -> Config {
         election_timeout_max: ELECTION_MAX_MS,
         install_snapshot_timeout: SNAPSHOT_TIMEOUT.as_millis() as u64,
         enable_pre_vote: Some(true),
-        // A leader sends entries before it has synced them. If it loses one in a power cut, it must not write another
-        // entry with the same term and index, so it leads again only after an election, in a new term.
+        // A former leader must not start an election when it restarts: its vote guard may have to ask the others first.
         enable_leader_restore: Some(false),
         enable_tick: false,
         // A member that was restored from a backup gets the entries again that it had acknowledged.

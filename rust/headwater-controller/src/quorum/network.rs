@@ -8,8 +8,8 @@ use openraft::OptionalSend;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::storage::Snapshot;
 
@@ -20,7 +20,7 @@ use super::message::{
 use super::snapshot::SnapshotBytes;
 use super::state_machine::Published;
 use super::timeouts::{ANSWER_TIMEOUT, ElectionPause, WRITE_TIMEOUT};
-use super::types::{CommittedLeaderId, RaftVote, TypeConfig, Voter};
+use super::types::{CommittedLeaderId, Members, RaftVote, TypeConfig, Voter};
 use crate::records::RecordError;
 use crate::transport::{Lane, Peer, Transport, TransportError};
 
@@ -99,10 +99,12 @@ impl RaftNetworkV2<TypeConfig> for Member {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let timeout = if request.entries.is_empty() { ANSWER_TIMEOUT } else { WRITE_TIMEOUT };
+        let previous = request.prev_log_id;
+        let last = request.entries.last().map(|entry| entry.log_id);
         let answer = self.call(&Request::Append(request), timeout).await?;
-        Ok(decode_append_response(&answer).map_err(|error| Self::malformed(&error))?)
+        Ok(decode_append_response(&answer, previous, last).map_err(|error| Self::malformed(&error))?)
     }
 
     async fn vote(
@@ -129,7 +131,7 @@ impl RaftNetworkV2<TypeConfig> for Member {
     async fn full_snapshot(
         &mut self,
         vote: RaftVote,
-        snapshot: Snapshot<CommittedLeaderId, u64, Voter, SnapshotBytes>,
+        snapshot: Snapshot<CommittedLeaderId, Members, SnapshotBytes>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {

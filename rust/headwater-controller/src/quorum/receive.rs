@@ -63,21 +63,20 @@ impl IncomingSnapshot {
 impl Quorum {
     /// Handles a request of another member.
     pub(crate) async fn receive(&self, bytes: Bytes) -> Result<Bytes, PeerError> {
+        let own_vote = self.raft.server_metrics().borrow_watched().vote;
         let (target, request) =
-            decode_request(&bytes).map_err(|error| PeerError::Malformed(error.to_string()))?;
+            decode_request(&bytes, own_vote).map_err(|error| PeerError::Malformed(error.to_string()))?;
         if target != self.identity.raft_id {
             // The sender uses an outdated address: that of an earlier directory of this node, or of another node.
             return Err(PeerError::WrongMember { expected: target, found: self.identity.raft_id });
         }
-        let own_term = self.raft.server_metrics().borrow_watched().vote.leader_id.term;
-        check_terms(&request, own_term)?;
+        check_terms(&request, own_vote.leader_id.term)?;
         let stopped = |error: &dyn std::fmt::Display| PeerError::Stopped(error.to_string());
         self.check_leader(&request).map_err(|error| stopped(&self.published.record_defect(error)))?;
         match request {
             Request::Vote(vote) | Request::PreVote(vote) if !self.may_vote_for(&vote) => {
-                let vote = self.raft.server_metrics().borrow_watched().vote;
                 let last_log_id = self.wal.status().last;
-                Ok(encode_vote_response(&VoteResponse { vote, vote_granted: false, last_log_id }))
+                Ok(encode_vote_response(&VoteResponse { vote: own_vote, vote_granted: false, last_log_id }))
             }
             Request::Append(append) => {
                 let size = bytes.len() + append.entries.len() * FRAME_HEADER_SIZE;

@@ -22,7 +22,7 @@ use openraft::storage::SnapshotMeta;
 
 use super::scan::{damaged, io_error};
 use super::types::{
-    CommittedLeaderId, StoredMembers, Voter, decode_log_id, decode_members, encode_log_id, encode_members,
+    CommittedLeaderId, Members, StoredMembers, decode_log_id, decode_members, encode_log_id, encode_members,
 };
 use crate::error::OpenError;
 use crate::image::MetadataImage;
@@ -39,7 +39,7 @@ const RECORDS_PER_BATCH: usize = 1000;
 
 /// The content of a snapshot file.
 pub(crate) type SnapshotBytes = Bytes;
-pub(super) type Meta = SnapshotMeta<CommittedLeaderId, u64, Voter>;
+pub(super) type Meta = SnapshotMeta<CommittedLeaderId, Members>;
 
 /// Encodes an image.
 pub(super) fn encode(image: &MetadataImage, meta: &Meta) -> SnapshotBytes {

@@ -20,14 +20,14 @@ use tokio::sync::watch;
 
 use super::snapshot::{self, Meta, SnapshotBytes, SnapshotStore};
 use super::types::{
-    Applied, CommittedLeaderId, Payload, Proposal, RaftLogId, StoredMembers, TypeConfig, Voter,
+    Applied, CommittedLeaderId, Members, Payload, Proposal, RaftLogId, StoredMembers, TypeConfig, Voter,
 };
 use super::wal::Wal;
 use crate::image::{MetadataImage, RaftIdOwner};
 use crate::records::{Endpoint, RecordError, decode_batch};
 use crate::transport::Peer;
 
-type RaftSnapshot = Snapshot<CommittedLeaderId, u64, Voter, SnapshotBytes>;
+type RaftSnapshot = Snapshot<CommittedLeaderId, Members, SnapshotBytes>;
 
 /// The published image, as the rest of the program sees it.
 #[derive(Debug)]

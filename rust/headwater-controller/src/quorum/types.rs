@@ -12,7 +12,7 @@ use openraft::impls::{
     BoxedErrorSource, Entry, EntryPayload, InlineBatch, LogId, OneshotResponder, Vote, leader_id_std,
 };
 use openraft::vote::RaftLeaderId;
-use openraft::{Membership, OptionalSend, RaftTypeConfig, StoredMembership};
+use openraft::{ChangeMembers, Membership, OptionalSend, RaftTypeConfig, StoredMembership};
 
 use super::runtime::QuorumRuntime;
 use crate::image::MetadataImage;
@@ -27,10 +27,10 @@ pub(super) type LeaderId = leader_id_std::LeaderId<u64, u64>;
 pub(super) type CommittedLeaderId = <LeaderId as RaftLeaderId>::Committed;
 pub(super) type RaftLogId = LogId<CommittedLeaderId>;
 pub(super) type RaftVote = Vote<LeaderId>;
-pub(super) type Payload = EntryPayload<Proposal, u64, Voter>;
+pub(super) type Payload = EntryPayload<Proposal, Members>;
 pub(super) type RaftEntry = Entry<CommittedLeaderId, Payload>;
 pub(super) type Members = Membership<u64, Voter>;
-pub(super) type StoredMembers = StoredMembership<CommittedLeaderId, u64, Voter>;
+pub(super) type StoredMembers = StoredMembership<CommittedLeaderId, Members>;
 
 impl RaftTypeConfig for TypeConfig {
     type D = Proposal;
@@ -40,6 +40,8 @@ impl RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = RaftVote;
+    type Membership = Members;
+    type MembershipEdit = ChangeMembers<u64, Voter>;
     type Payload = Payload;
     type Entry = RaftEntry;
     type AsyncRuntime = QuorumRuntime;

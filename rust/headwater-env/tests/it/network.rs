@@ -233,7 +233,7 @@ async fn serve(env: SimEnv, note: impl Fn(&SimEnv, String) + Clone + Send + 'sta
 
 /// Sends requests to one machine after the other, forever.
 async fn send_requests(env: SimEnv, servers: Vec<IpAddr>, note: impl Fn(&SimEnv, String)) {
-    for number in 0.. {
+    for number in 0..usize::MAX {
         let server = servers[number % servers.len()];
         let exchange = async {
             let mut connection = in_memory(env.connect(&server.to_string(), PORT).await?);

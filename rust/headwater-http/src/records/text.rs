@@ -51,7 +51,8 @@ fn escape(text: &[u8]) -> Option<(char, usize)> {
     if let Some(index) = br#""\/bfnrt"#.iter().position(|letter| Some(letter) == text.get(1)) {
         return Some((b"\"\\/\x08\x0c\n\r\t"[index].into(), 2));
     }
-    let unit = |six: &[u8]| u16::from_str_radix(str::from_utf8(six.strip_prefix(br"\u")?).ok()?, 16).ok();
-    let character = char::decode_utf16(text.chunks_exact(6).map_while(unit)).next()?.ok()?;
+    let unit = |six: &[u8; 6]| u16::from_str_radix(str::from_utf8(six.strip_prefix(br"\u")?).ok()?, 16).ok();
+    let (escapes, _) = text.as_chunks();
+    let character = char::decode_utf16(escapes.iter().map_while(unit)).next()?.ok()?;
     Some((character, 6 * character.len_utf16()))
 }

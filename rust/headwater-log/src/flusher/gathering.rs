@@ -91,7 +91,7 @@ impl Gathering {
     /// Notes new batches that wait for a flush.
     pub(crate) fn note_appended(&self, batches: u64) {
         let subtract = |missing: u64| (missing > 0).then(|| missing.saturating_sub(batches));
-        _ = self.missing.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
+        _ = self.missing.try_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
     }
 
     /// Returns when the next round should begin. Blocking.

@@ -63,7 +63,8 @@ impl Producers {
         if entries.len() as u64 != u64::from(u32::from_be_bytes(*count)) * ENTRY_SIZE as u64 {
             return Err(wrong_length);
         }
-        Ok(Producers::from_entries(entries.chunks_exact(ENTRY_SIZE).filter_map(decode_entry)))
+        let (entries, _) = entries.as_chunks::<ENTRY_SIZE>();
+        Ok(Producers::from_entries(entries.iter().filter_map(|entry| decode_entry(entry))))
     }
 }
 

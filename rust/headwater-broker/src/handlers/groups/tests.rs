@@ -169,8 +169,8 @@ async fn run_all_apis(client: &mut Client, group: &str, topic_id: Uuid, version:
         group_id: group.into(),
         generation_id: generation,
         member_id: member.into(),
-        protocol_type: Some("consumer".into()).filter(|_| version >= 5),
-        protocol_name: Some("range".into()).filter(|_| version >= 5),
+        protocol_type: (version >= 5).then(|| "consumer".into()),
+        protocol_name: (version >= 5).then(|| "range".into()),
         assignments: vec![SyncGroupRequestAssignment {
             member_id: member.into(),
             assignment: assignment.clone(),

@@ -34,7 +34,7 @@ pub(crate) struct Ownership {
 impl Client {
     /// Runs the processes of one member. Member 0 is static, and member 1 subscribes with a pattern.
     pub(super) async fn be_member(self, member: usize) {
-        for process in 0.. {
+        for process in 0..i32::MAX {
             self.record_event(Event::Owns(Ownership { member, ..Ownership::default() }));
             self.pause(3000).await;
             let request = ConsumerGroupHeartbeatRequest {

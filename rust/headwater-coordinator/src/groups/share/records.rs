@@ -45,8 +45,9 @@ pub(super) struct Stored {
 }
 
 fn encode(prefix: i16, value: &impl Serialize) -> Bytes {
+    let mut bytes = prefix.to_be_bytes().to_vec();
     // Cannot fail: it writes to memory, and postcard supports all types used here.
-    postcard::to_extend(value, prefix.to_be_bytes().to_vec()).map(Bytes::from).unwrap_or_default()
+    postcard::to_extend(value, &mut bytes).map(|()| Bytes::from(bytes)).unwrap_or_default()
 }
 
 fn decode_own<'a, T: Deserialize<'a>>(prefix: i16, bytes: &'a [u8]) -> Result<T, Box<dyn Error>> {
