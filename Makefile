@@ -5,8 +5,9 @@ MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
 # Without built-in rules, which make would try for every source file.
 .SUFFIXES:
-# The interpreter that creates the virtual environment.
-PYTHON3 ?= python3
+# The interpreter that creates the virtual environment. pyiceberg has no wheel for a later one than `.python-version`
+# names, so pip would have to compile it.
+PYTHON3 ?= $(notdir $(or $(shell command -v python$$(cat .python-version)),python3))
 VENV := .venv
 PY := $(VENV)/bin/python
 STEP := tools/scripts/step

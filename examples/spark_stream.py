@@ -1,7 +1,7 @@
 """Process a Kafka topic as a stream with Spark.
 
 Counts flights and their mean delay per hour and carrier while they arrive.
-Needs a JDK 17 or later, and `pip install . ./spark-connector "pyspark[sql]>=4"`.
+Needs a JDK 25, and `pip install . ./spark-connector "pyspark[sql]>=4"`.
 
 Prints:
 

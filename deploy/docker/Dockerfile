@@ -7,7 +7,7 @@
 # With `--build-context wheel=dist`, it uses the wheel in dist/ instead.
 ARG PYTHON_IMAGE=docker.io/library/python:3.14-slim
 # Its glibc must not be newer than that of the Python image.
-ARG RUST_IMAGE=docker.io/library/rust:1.95-slim-bookworm
+ARG RUST_IMAGE=docker.io/library/rust:1.100-slim-bookworm
 
 FROM ${RUST_IMAGE} AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev python3-venv \

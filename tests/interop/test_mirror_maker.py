@@ -87,6 +87,6 @@ def test_records_settings_and_group_offsets_are_copied_in_both_directions(kafka:
         text += "kafka.plugin.discovery = service_load\nheadwater.plugin.discovery = service_load\n"
         properties = tmp_path / "mirror.properties"
         properties.write_text(text)
-        with java_process(tmp_path / "log", *MIRROR_MAKER, str(properties)) as process:
+        with java_process(tmp_path / "log", MIRROR_MAKER, str(properties)) as process:
             for flow in flows:
                 flow.check(process)

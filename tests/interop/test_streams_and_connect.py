@@ -11,7 +11,7 @@ from pathlib import Path
 
 import headwater
 import pytest
-from support.java import CONNECT_LIBRARIES, java_process
+from support.java import java_process
 from support.programs import PROGRAMS
 from support.server import free_port
 
@@ -90,7 +90,7 @@ def test_kafka_connect_copies_every_line_once(bootstrap: str, fresh: Callable[[s
         settings |= {f"{storage}.storage.topic": fresh(storage), f"{storage}.storage.replication.factor": "1"}
     properties = tmp_path / "connect.properties"
     properties.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
-    worker = [*CONNECT_LIBRARIES, "org.apache.kafka.connect.cli.ConnectDistributed", str(properties)]
+    worker = ["org.apache.kafka.connect.cli.ConnectDistributed", str(properties)]
 
     def put(name: str, config: dict[str, str]) -> bool:
         """Returns whether the worker accepted the connector. It rejects requests while it starts and rebalances."""

@@ -22,8 +22,9 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.slow
 
 JARS = Path(__file__).parents[2] / ".cache" / "lake-jars"
-# The newest Spark for which Iceberg has a data source; `make spark-versions` installs it.
+# The newest Spark for which Iceberg has a data source; `make spark-versions` installs it and its JDK.
 ICEBERG_SPARK = JARS.with_name("pyspark-4.1.4")
+ICEBERG_JAVA = JARS.with_name("jdk-17") / "lib" / "jvm"
 READ_ICEBERG = """
 import sys
 from pyspark.sql import SparkSession
@@ -147,6 +148,7 @@ def iceberg_spark(script: str, table: str, directory: Path) -> dict[str, Any]:
     assert ICEBERG_SPARK.exists(), "run `make spark-versions`"
     command = [sys.executable, "-c", script, next(JARS.glob("iceberg-*")), table]
     variables = os.environ | {"PYTHONPATH": str(ICEBERG_SPARK), "SPARK_HOME": str(ICEBERG_SPARK / "pyspark")}
+    variables["JAVA_HOME"] = str(ICEBERG_JAVA)
     return {"args": command, "env": variables, "cwd": directory, "text": True}
 
 

@@ -370,8 +370,8 @@ def test_delta_offsets_survive_maintenance(
     table.optimize.compact()
     table.vacuum(retention_hours=0, enforce_retention_duration=False, dry_run=False, full=True)
     if store == "disk":
-        for version in range(4):
-            Path(delta.to, "_delta_log", f"{version:020}.json").unlink()
+        for number in range(4):
+            Path(delta.to, "_delta_log", f"{number:020}.json").unlink()
     delta.send(1)
     assert delta.export(merge=True).records == 1
     delta.check_complete()

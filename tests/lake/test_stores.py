@@ -174,7 +174,9 @@ def test_a_backup_names_what_its_file_system_lacks(
 ) -> None:
     source = TESTS / "support/programs/missing_call.c"
     library = tmp_path / "missing_call.so"
-    subprocess.run(["cc", "-shared", "-fPIC", f"-DWITHOUT_{missing}", "-o", library, source, "-ldl"], check=True)
+    subprocess.run(
+        ["cc", "-std=c23", "-shared", "-fPIC", f"-DWITHOUT_{missing}", "-o", library, source, "-ldl"], check=True
+    )
     with headwater.Producer(broker) as producer:
         producer.produce(topic, "a")
     command = [sys.executable, "-m", "headwater", "backup", str(tmp_path / "backup"), "-b", broker.bootstrap_servers]

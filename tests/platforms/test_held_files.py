@@ -58,7 +58,7 @@ def as_in_wsl(folder: Path) -> list[str]:
     """Returns the start of a command whose process finds the rules of Windows on Linux."""
     source = TESTS / "support/programs/windows_rules.c"
     library = folder / "windows_rules.so"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
+    subprocess.run(["cc", "-std=c23", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
     return ["env", f"LD_PRELOAD={library}"]
 
 

@@ -1,6 +1,6 @@
 """Fixtures for the Spark tests: a shared Spark session, a shared server and topics.
 
-`tests/spark/spark.sh pytest 4.0.5 tests/spark` runs the tests on another Spark version. Tests that compare with
+`tests/spark/spark.sh pytest 4.2.1 tests/spark` runs the tests on another Spark version. Tests that compare with
 spark-sql-kafka need the Spark version of its jars and are skipped on any other.
 """
 

@@ -11,8 +11,8 @@ here=$(cd "$(dirname "$0")" && pwd)
 SPARK_CACHE=${SPARK_CACHE:-$here/../../.cache}
 PYTHON=${PYTHON:-python}
 # tests/lake reads Iceberg tables with 4.1.
-OTHER_SPARKS=(4.0.5 4.1.4 4.3.0)
-SAIL=(pysail==0.7.2 pyspark-client==4.2.0)
+OTHER_SPARKS=(4.0.6 4.1.4)
+SAIL=(pysail==0.7.2 pyspark-client==4.3.0)
 
 fetch_jars() { # only jars that pyspark lacks: a second slf4j or zstd would shadow Spark's
   [ -f "$SPARK_CACHE/spark-jars/.complete" ] && return 0

@@ -13,9 +13,7 @@ from support.waiting import until
 
 KAFKA_HOME = REPOSITORY / ".cache" / "apache-kafka"
 SECONDS_MAX = 120
-# Connectors use internal classes, so they run with the libraries of their version, which replace the usual ones.
-CONNECT_LIBRARIES = ("-cp", f"{KAFKA_HOME}/mirror-maker/*")
-MIRROR_MAKER = (*CONNECT_LIBRARIES, "org.apache.kafka.connect.mirror.MirrorMaker")
+MIRROR_MAKER = "org.apache.kafka.connect.mirror.MirrorMaker"
 
 
 def java_command(*command: str, client: str = "") -> list[str]:

@@ -40,7 +40,7 @@ from compare_apache_kafka import (
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from results import record
 
-JARS = REPOSITORY / ".cache/apache-kafka/mirror-maker"
+JARS = REPOSITORY / ".cache/apache-kafka/lib"
 NAME = "MirrorMaker 2"
 TOPIC = "events"
 RECORDS = 2_000_000

@@ -24,7 +24,7 @@ build-rust-tests: | $(PY)
 tools: .venv/tools.stamp
 kafka-jars: .cache/kafka-jars.stamp
 spark-jars: .cache/spark-jars.stamp
-spark-versions: .venv/pip.stamp
+spark-versions: .venv/pip.stamp .cache/jdk-17.stamp
 	@$(STEP) "other Spark versions" tests/spark/spark.sh versions
 go-clients: .cache/go-clients
 s3-server: .cache/minio.stamp
@@ -114,10 +114,17 @@ $(WHEELS): .venv/%.stamp: $(SOURCES)
 	@$(STEP) "MinIO" tools/scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/minio" --override-channels --channel conda-forge minio-server=2025.01.20.14.49.07
 	@touch $@
 
+# Spark before 4.2 does not start on Java 25.
+OLD_JAVA := JAVA_HOME="$(CURDIR)/.cache/jdk-17/lib/jvm"
+.cache/jdk-17.stamp:
+	@tools/scripts/need micromamba
+	@$(STEP) "JDK 17" tools/scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/jdk-17" --override-channels --channel conda-forge openjdk=17
+	@touch $@
+
 .cache/store-emulators.stamp:
 	@tools/scripts/need micromamba
 	@tools/scripts/need npm
-	@$(STEP) "Azurite" tools/scripts/quietly npm install --prefix .cache/azurite --no-audit --no-fund --ignore-scripts azurite@3.35.0
+	@$(STEP) "Azurite" tools/scripts/quietly npm install --prefix .cache/azurite --no-audit --no-fund --ignore-scripts azurite@3.38.0
 	@$(STEP) "rclone" tools/scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/rclone" --override-channels --channel conda-forge rclone=1.73.3
 	@touch $@
 
@@ -148,13 +155,13 @@ $(WHEELS): .venv/%.stamp: $(SOURCES)
 # Python and glibc for Linux on Arm, which QEMU runs.
 .cache/aarch64.stamp:
 	@tools/scripts/need micromamba
-	@$(STEP) "Python for aarch64" tools/scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/aarch64" --platform linux-aarch64 --no-pyc --override-channels --channel conda-forge python=3.11 sysroot_linux-aarch64
+	@$(STEP) "Python for aarch64" tools/scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/aarch64" --platform linux-aarch64 --no-pyc --override-channels --channel conda-forge python=$$(cat .python-version) sysroot_linux-aarch64
 	@touch $@
 
 # Checks the accessibility of the console.
 .cache/axe.min.js:
 	@tools/scripts/need npm
-	@$(STEP) "axe-core" tools/scripts/quietly npm install --prefix .cache/npm --no-save --ignore-scripts axe-core@4.14.1
+	@$(STEP) "axe-core" tools/scripts/quietly npm install --prefix .cache/npm --no-save --ignore-scripts axe-core@4.14.2
 	@cp .cache/npm/node_modules/axe-core/axe.min.js $@
 
 .cache/kafka-jars.stamp: tests/support/apache_kafka/pom.xml tests/support/apache_kafka/kafka.sh

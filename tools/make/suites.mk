@@ -7,7 +7,7 @@ OWN_SUITES := rust rust-docs python stubs
 QUICK_SUITES := quick-rust rust-docs quick-python stubs
 LONG_SUITES := long-rust long-python
 EXTERNAL_SUITES := kafka-messages s3-bucket external network spark notebooks
-SLOW_SUITES := fuzz-targets seeds year broken-links slow slow-network slow-spark spark-3.5 spark-4.0.5 spark-4.3.0
+SLOW_SUITES := fuzz-targets seeds year broken-links slow slow-network slow-spark spark-3.5 spark-4.0
 SLOW_SUITES += sail rust-example containers
 PLATFORM_SUITES := windows-rust windows windows-spark windows-notebooks macos like-macos aarch64 install
 NOT_IN_TEST := `make test-all` adds the long tests, and those that need other software: Apache Kafka, the Java and Go \
@@ -101,19 +101,20 @@ run-slow-network:
 	@tools/scripts/network-tests $(REPORT) -m slow
 run-containers:
 	@tools/scripts/container-tests $(REPORT) -k '$(ONLY)'
-# A separate workspace, because its client would change the features of our dependencies. Like a user's project, it has
-# neither our compiler flags nor our patches.
+# A separate workspace, because its client would change the features of our dependencies. Like a user's project, it
+# lacks our compiler flags.
 run-rust-example:
 	@cp Cargo.lock examples/rust/
 	@RUSTFLAGS= CARGO_PROFILE_DEV_DEBUG=false tools/scripts/quietly cargo test --manifest-path examples/rust/Cargo.toml
 run-slow-spark:
 	@$(PYTEST) $(SPARK_TESTS) -m slow
-run-spark-3.5:
-	@tests/spark/spark.sh pytest 3.5.7 $(REPORT) tests/spark/test_spark_3.py --timeout 300
+# Python 3.11 is the newest that Spark 3.5 supports.
+run-spark-3.5: .cache/jdk-17.stamp
+	@$(OLD_JAVA) $(TEST_VERSION) --spark 3.5.10 oldest $(DEV_WHEEL) $(REPORT) tests/spark/test_spark_3.py --timeout 300
 run-sail:
 	@tests/spark/spark.sh pytest sail $(REPORT) tests/spark/test_sail.py --timeout 300
-run-spark-4.0.5 run-spark-4.3.0: run-spark-%:
-	@tests/spark/spark.sh pytest $* $(REPORT) tests/spark --timeout 300 -m every_spark
+run-spark-4.0: .cache/jdk-17.stamp
+	@$(OLD_JAVA) tests/spark/spark.sh pytest 4.0.6 $(REPORT) tests/spark --timeout 300 -m every_spark
 
 WINDOWS := x86_64-pc-windows-gnu
 WINE := tools/scripts/wine
@@ -164,7 +165,7 @@ DEV_WHEEL = "$(or $(CARGO_TARGET_DIR),target)"/wheels/dev/headwater-*.whl
 test-versions: .venv/dev.stamp programs s3-server spark-jars
 	@$(SUITES) $(VERSION_SUITES)
 run-oldest-python:
-	@$(TEST_VERSION) --spark oldest $(DEV_WHEEL) $(VERSION_OPTIONS) $(VERSION_TESTS) $(KERNEL_TESTS) $(OLD_SPARK_TESTS)
+	@$(TEST_VERSION) --spark 4.2.1 oldest $(DEV_WHEEL) $(VERSION_OPTIONS) $(VERSION_TESTS) $(KERNEL_TESTS) $(OLD_SPARK_TESTS)
 run-oldest-streams:
 	@$(TEST_VERSION) --extra streams oldest $(DEV_WHEEL) $(VERSION_OPTIONS) $(STREAM_TESTS)
 run-newest-python:

@@ -40,11 +40,9 @@ java_run() { # LOG CLASS ARG...
 
 fetch() {
   [ "$KAFKA_HOME/.complete" -nt "$here/pom.xml" ] && [ "$KAFKA_HOME/.complete" -nt "$here/kafka.sh" ] && return 0
-  rm -rf "${KAFKA_HOME:?}/lib" "$KAFKA_HOME/mirror-maker" # they may hold the jars of another version
+  rm -rf "${KAFKA_HOME:?}/lib" # it may hold the jars of another version
   mkdir -p "$KAFKA_HOME"
   mvn -q -B -f "$here/pom.xml" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$(cd "$KAFKA_HOME" && pwd)/lib"
-  # MirrorMaker 2 uses internal classes, so it needs all libraries in its own version.
-  mvn -q -B -f "$here/pom.xml" -P mirror-maker dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$(cd "$KAFKA_HOME" && pwd)/mirror-maker"
   for version in $OLD_CLIENTS; do
     mvn -q -B dependency:copy -Dartifact="org.apache.kafka:kafka-clients:$version" -DoutputDirectory="$KAFKA_HOME/old-clients"
   done

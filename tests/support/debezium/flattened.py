@@ -46,7 +46,7 @@ def record(folder: Path) -> str:
     )
     events.write_text("".join(lines))
     runs = [";".join(f"{name}={value}" for name, value in settings.items()) for settings in SETTINGS.values()]
-    libraries = f"{KAFKA_HOME}/mirror-maker/*:{plugin('source')}/lib/*"
+    libraries = f"{KAFKA_HOME}/lib/*:{plugin('source')}/lib/*"
     output = java("-cp", libraries, str(HERE / "Flatten.java"), str(events), *runs)
     records = [line.split("\t") for line in output.splitlines() if line.count("\t") == 2]
     return "".join(json.dumps([list(SETTINGS)[int(run)], key, value or None]) + "\n" for run, key, value in records)

@@ -18,7 +18,7 @@ from support import REPOSITORY
 CONNECTOR = REPOSITORY / "spark-connector"
 JARS = Path(os.environ.get("SPARK_CACHE", REPOSITORY / ".cache")) / "spark-jars"
 # Same version as in tests/spark/pom.xml.
-SPARK_SQL_KAFKA_VERSION = "4.2.0"
+SPARK_SQL_KAFKA_VERSION = "4.3.0"
 WITH_SPARK_SQL_KAFKA = pyspark.__version__ == SPARK_SQL_KAFKA_VERSION
 
 # Avoids two waits of spark-sql-kafka: each task ends with a fetch beyond the last record, which waits half a second,
