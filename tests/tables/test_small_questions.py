@@ -120,7 +120,7 @@ def test_the_rows_of_a_look_fit_its_types(distant: Any, topics: dict[int, str]) 
     assert numbers(opened(topic, broker).look(3)) == [0, 4, 8]
     rows = pa.table(opened(topic, broker).look(LARGE // 4 + 1))
     assert (len(rows), rows["zip"].type, rows["rare"].null_count) == (LARGE // 4 + 1, pa.string(), LARGE // 4)
-    assert numbers(opened(topic, broker).restrict(Where(keys=[b"user-7"])).look(2))[:2] == [7, 407]
+    assert numbers(opened(topic, broker).restrict(Where(keys=frozenset([b"user-7"]))).look(2))[:2] == [7, 407]
     assert "come from a sample" in headwater.scan(topic, broker)._repr_html_()
     assert "come from a sample" not in headwater.scan(topics[SMALL], broker)._repr_html_()
 
@@ -128,13 +128,13 @@ def test_the_rows_of_a_look_fit_its_types(distant: Any, topics: dict[int, str]) 
 @pytest.mark.parametrize(
     ("where", "has_odd_record"),
     [
-        (Where([1]), False),
-        (Where([0]), True),
+        (Where((1,)), False),
+        (Where((0,)), True),
         (Where(offsets=(None, 100)), False),
         (Where(times=(BEGIN_MS + 500 * LARGE, None)), True),
         (Where(times=(BEGIN_MS + 500 * LARGE + 1, None)), False),
-        (Where(keys=[b"user-7"]), False),
-        (Where(keys=[b"user-0"]), True),
+        (Where(keys=frozenset([b"user-7"])), False),
+        (Where(keys=frozenset([b"user-0"])), True),
         (Where(newest=LARGE // 2), True),
         (Where(newest=LARGE // 2 - 1), False),
     ],
@@ -153,7 +153,7 @@ def test_types_come_from_the_selected_records_and_a_sample(
 def test_one_key_is_fetched_once(distant: Any, topics: dict[int, str], options: dict[str, str]) -> None:
     relay = distant[1]
     relay.reset()
-    part = opened(topics[LARGE], relay.address, **options).restrict(Where(keys=[b"user-7"]))
+    part = opened(topics[LARGE], relay.address, **options).restrict(Where(keys=frozenset([b"user-7"])))
     assert numbers(part) == [*range(7, LARGE, 400)]
     assert LARGE * VALUE_BYTES < relay.received_bytes < 1.15 * LARGE * VALUE_BYTES
 
@@ -175,10 +175,10 @@ def test_a_record_with_another_key_is_not_parsed(broker: headwater.Broker) -> No
         ((key == "") | key.is_null(), [8] * 4 + [9] * 4),
     ]:
         assert sorted(strict.lazy().filter(condition).collect()["n"]) == expected
-    part = source.restrict(Where(keys=[b"a", None])).restrict(Where(keys=[b"a", b""]))
+    part = source.restrict(Where(keys=frozenset([b"a", None]))).restrict(Where(keys=frozenset([b"a", b""])))
     assert numbers(pickle.loads(pickle.dumps(part))) == [0, 1, 2, 3]
-    assert source.restrict(Where(keys=[])).count() == 0
-    assert opened(topic, broker).restrict(Where(keys=[b"c"])).columns[0] == "n"
+    assert source.restrict(Where(keys=frozenset())).count() == 0
+    assert opened(topic, broker).restrict(Where(keys=frozenset([b"c"]))).columns[0] == "n"
 
 
 def test_keys_are_read_without_the_values(broker: headwater.Broker, capsys: pytest.CaptureFixture[str]) -> None:
@@ -226,7 +226,7 @@ def check_newest(topic: str, cluster: Any, *, is_exact: bool = True, **options: 
         topic, cluster, value_format="json", key_format="bytes", bad_rows="column", include_metadata=True, **options
     )
     everything = places(whole)
-    for where in [Where(), Where(keys=[b"a"]), Where([0, 3], times=(None, BEGIN_MS + 1100))]:
+    for where in [Where(), Where(keys=frozenset([b"a"])), Where((0, 3), times=(None, BEGIN_MS + 1100))]:
 
         def matching(rows: list[Any], where: Where = where) -> list[Any]:
             rows = [row for row in rows if where.keys is None or row[3] in where.keys]
@@ -257,7 +257,7 @@ def test_the_newest_records_of_other_sources(tmp_path: Path) -> None:
         check_newest(topic, broker)
         check_newest(topic, broker, is_exact=False, lake=tmp_path / "lake", grace=0)
         state = opened(topic, broker, current_state=True, bad_rows="column")
-        assert shortcuts.restrict(state, Where(newest=1, keys=[b"a"])) is state
+        assert shortcuts.restrict(state, Where(newest=1, keys=frozenset([b"a"]))) is state
     check_newest(topic, tmp_path / "backup")
     check_newest(topic, tmp_path / "data")
 

@@ -74,15 +74,16 @@ class Bounds:
 
         record = source.record
         partitions = f"(SELECT unnest({source.pin()}::INTEGER[]) AS {quoted(record.partition)})"
+        matching = self._matching(partitions, record.partition, on(record.partition))
         where = ALL._replace(
-            partitions=self._matching(partitions, record.partition, on(record.partition)),
+            partitions=None if matching is None else tuple(matching),
             offsets=intersect((None, None), *(self._interval(each, _NUMBER) for each in on(record.offset))),
             times=intersect((None, None), *(self._interval(each, _MILLISECONDS) for each in on(record.timestamp))),
         )
         keys = self._named_keys(source.plan.formats.key_format, on(record.key))
         if keys is None and on(record.key) and searches_keys:
             keys = self._found_keys(shortcuts.restrict(source, where), on(record.key))
-        return where._replace(keys=keys)
+        return where._replace(keys=None if keys is None else frozenset(keys))
 
     def _interval(self, condition: Condition, kind: tuple[str, str]) -> Interval:
         values = self._values(condition.values, kind) if condition.operator else None

@@ -120,18 +120,18 @@ def _read(
             return
 
 
-def _keys(predicate: Any, column: str) -> set[bytes | None] | None:
+def _keys(predicate: Any, column: str) -> frozenset[bytes | None] | None:
     """Returns the stored keys of the rows that can match; None if any key can."""
     key = pl.col(column)
     inputs = predicate.meta.pop()[::-1]
     if predicate.meta.eq(key.is_null()):
-        return {None}
+        return frozenset([None])
     if len(inputs) != 2 or column not in predicate.meta.root_names():
         return None
     left, right = inputs
     if predicate.meta.eq(left & right):
         known = [keys for keys in (_keys(left, column), _keys(right, column)) if keys is not None]
-        return set.intersection(*known) if known else None
+        return frozenset.intersection(*known) if known else None
     if predicate.meta.eq(left | right):
         one = _keys(left, column)
         other = _keys(right, column)
@@ -139,13 +139,13 @@ def _keys(predicate: Any, column: str) -> set[bytes | None] | None:
     return _compared_keys(predicate, key, right if left.meta.eq(key) else left)
 
 
-def _compared_keys(predicate: Any, key: Any, constant: Any) -> set[bytes | None] | None:
+def _compared_keys(predicate: Any, key: Any, constant: Any) -> frozenset[bytes | None] | None:
     forms = (key == constant, constant == key, key.is_in(constant))
     if constant.meta.root_names() or not any(map(predicate.meta.eq, forms)):
         return None
     values = pl.select(constant).to_series()
     values = values.explode() if values.dtype == pl.List else values
-    return set(values.cast(pl.Binary).drop_nulls()) if values.dtype in (pl.Binary, pl.String) else None
+    return frozenset(values.cast(pl.Binary).drop_nulls()) if values.dtype in (pl.Binary, pl.String) else None
 
 
 def _always(*_: object) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from headwater._sources.names import RecordColumns
@@ -22,11 +22,11 @@ Condition = Callable[[str, int | None, int | None], bool]
 class Where(NamedTuple):
     """Selects records. The default selects all."""
 
-    partitions: Sequence[int] | None = None
+    partitions: tuple[int, ...] | None = None
     offsets: Interval = (None, None)
     times: Interval = (None, None)
     # The keys as they are stored. None among them selects the records without a key.
-    keys: Collection[bytes | None] | None = None
+    keys: frozenset[bytes | None] | None = None
     # Of the records that remain, this many with the largest timestamps, and all that tie with the last of these.
     newest: int | None = None
 
@@ -38,7 +38,7 @@ def where_of(may_match: Condition, record: RecordColumns, columns: Sequence[str]
     """Returns bounds around the records that can match."""
     where = ALL
     if record.partition in columns:
-        where = Where([number for number in partitions if may_match(record.partition, number, number)])
+        where = Where(tuple(number for number in partitions if may_match(record.partition, number, number)))
     if record.offset in columns:
         where = where._replace(offsets=_search(may_match, record.offset, OFFSETS))
     if record.timestamp in columns:

@@ -105,7 +105,7 @@ class Source(ABC):
 
     def split(self) -> list[Source]:
         """Returns a source for each partition."""
-        return [self.narrow(where=Where([partition])) for partition in self.pin()]
+        return [self.narrow(where=Where((partition,))) for partition in self.pin()]
 
 
 class TopicSource(Source):

@@ -343,11 +343,11 @@ class TableSource(ProjectedSource):
                 room = bytes_max
             groups[-1].append(file)
             room -= file.size
-        no_records = tail.narrow(where=Where(partitions=[]))
+        no_records = tail.narrow(where=Where(partitions=()))
         snapshots = [self._rows._replace(files=group, tail=no_records) for group in groups]
         for partition, (first, end) in tail.plan.ranges.items():
             if first < end:
-                snapshots.append(self._rows._replace(files=[], tail=tail.narrow(where=Where([partition]))))
+                snapshots.append(self._rows._replace(files=[], tail=tail.narrow(where=Where((partition,)))))
         return list(map(self._with_rows, snapshots))
 
     def _with_rows(self, rows: _Snapshot) -> TableSource:
