@@ -55,7 +55,7 @@ pub(crate) use members::MemberStatus;
 use network::Network;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, RaftError};
-use openraft::{Config, Raft, ReadPolicy, SnapshotPolicy};
+use openraft::{Config, Raft, ReadPolicy, ServerState, SnapshotPolicy};
 use receive::IncomingSnapshot;
 pub use recovery::{Standing, Survivor, metadata_before_recovery};
 pub(crate) use recovery::{create_rejoined, finish_replacement};
@@ -247,7 +247,12 @@ impl Quorum {
         }
         // Check the state too: raft's vote still names a leader that has stepped down, and stays so if that node was
         // removed, because no successor contacts it.
-        if metrics.state.is_leader() { QuorumLeader::Here { term } } else { QuorumLeader::Unknown }
+        match metrics.state {
+            ServerState::Leader => QuorumLeader::Here { term },
+            // Commands then fail with the error that stopped raft, instead of waiting for an election.
+            ServerState::Shutdown => QuorumLeader::Here { term },
+            _ => QuorumLeader::Unknown,
+        }
     }
 
     /// Returns whether this node leads and a majority of the voters has just confirmed it. A leader that is cut off

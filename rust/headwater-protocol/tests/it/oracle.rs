@@ -198,31 +198,8 @@ fn every_message_without_an_oracle_is_listed() {
             }
         }
     }
-    // Versions that kafka-protocol 0.18 does not support; only the schema and the round trip test cover them.
-    let known = [
-        ("ApiVersionsRequest", 5),
-        ("ApiVersionsResponse", 5),
-        ("DeleteGroupsRequest", 3),
-        ("DeleteGroupsResponse", 3),
-        ("DescribeLogDirsRequest", 5),
-        ("DescribeLogDirsResponse", 5),
-        ("DescribeShareGroupOffsetsRequest", 1),
-        ("DescribeShareGroupOffsetsResponse", 1),
-        ("InitProducerIdRequest", 6),
-        ("ListOffsetsRequest", 11),
-        ("ListOffsetsResponse", 11),
-        ("OffsetCommitRequest", 10),
-        ("OffsetFetchRequest", 10),
-        ("ShareAcknowledgeRequest", 2),
-        ("ShareAcknowledgeResponse", 2),
-        ("ShareFetchRequest", 2),
-        ("ShareFetchResponse", 2),
-        ("TxnOffsetCommitRequest", 6),
-        ("TxnOffsetCommitResponse", 6),
-        ("WriteTxnMarkersRequest", 2),
-        ("WriteTxnMarkersResponse", 2),
-    ];
-    assert_eq!(newer, known);
+    // kafka-protocol does not support this version, so only the schema and the round trip test cover it.
+    assert_eq!(newer, [("InitProducerIdRequest", 6)]);
 }
 
 proptest! {

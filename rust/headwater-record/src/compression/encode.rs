@@ -85,7 +85,7 @@ pub(crate) fn compress_stream(
         Compression::Lz4 => {
             let mut encoder = FrameEncoder::with_frame_info(lz4_frame(), target);
             io::copy(source, &mut encoder)?;
-            encoder.try_finish().map_err(io::Error::from)
+            finish_lz4(&mut encoder)
         }
         Compression::Zstd => {
             let mut encoder = zstd::stream::write::Encoder::new(target, level.unwrap_or(ZSTD_LEVEL))?;
@@ -122,14 +122,19 @@ fn lz4(source: &[u8], target: &mut Vec<u8>) -> std::io::Result<()> {
         }
         // Swap the output in and out, so that the encoder keeps its hash table and block buffers.
         std::mem::swap(encoder.get_mut(), target);
-        let done =
-            encoder.write_all(source).and_then(|()| encoder.try_finish().map_err(std::io::Error::from));
+        let done = encoder.write_all(source).and_then(|()| finish_lz4(encoder));
         std::mem::swap(encoder.get_mut(), target);
         if done.is_err() {
             *encoder = FrameEncoder::with_frame_info(lz4_frame(), Vec::new());
         }
         done
     })
+}
+
+fn finish_lz4(encoder: &mut FrameEncoder<impl Write>) -> io::Result<()> {
+    // Otherwise the header of a frame with one block would get the size of the content, which Java's frames lack.
+    encoder.flush()?;
+    Ok(encoder.try_finish()?)
 }
 
 fn zstd(level: Option<i32>, source: &[u8], target: &mut Vec<u8>) -> std::io::Result<()> {
