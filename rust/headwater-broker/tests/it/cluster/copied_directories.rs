@@ -72,7 +72,7 @@ fn the_running_node_wins_if_it_has_moved_since_the_copy_was_made() {
 fn a_node_that_has_ended_moves_without_waiting_for_its_session_to_expire() {
     for has_power in [true, false] {
         sim::run(1, |env| async move {
-            let mut cluster = Cluster::found(&env).await;
+            let mut cluster = Cluster::with(&env, 3, &[("broker.session.timeout.ms", "60000")]).await;
             cluster.create_topic().await;
             if !has_power {
                 cluster.isolate(&env, 2);
@@ -85,8 +85,8 @@ fn a_node_that_has_ended_moves_without_waiting_for_its_session_to_expire() {
             }
             let began = env.now();
             cluster.start(&[moved]).await;
-            // The session lasts 9 s from the last heartbeat, which was at most 2 s ago.
-            assert!(env.now() - began < Duration::from_secs(7), "{has_power}: {:?}", env.now() - began);
+            // Much less than the session, but enough for the requests to the old address to time out.
+            assert!(env.now() - began < Duration::from_secs(15), "{has_power}: {:?}", env.now() - began);
             wait_for_full_isrs(&cluster).await;
         });
     }
