@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+import urllib.error
 import urllib.request
 from collections import Counter
 from collections.abc import Callable
@@ -99,9 +100,13 @@ def test_kafka_connect_copies_every_line_once(bootstrap: str, fresh: Callable[[s
         )
         request.add_header("Content-Type", "application/json")
         try:
-            return 200 <= urllib.request.urlopen(request, timeout=30).status < 300
+            urllib.request.urlopen(request, timeout=30).close()
+        except urllib.error.HTTPError as response:
+            response.close()
+            return False
         except OSError:
             return False
+        return True
 
     def is_copied(number: int) -> bool:
         """Looks for the line itself, because the sink repeats lines after a restart."""

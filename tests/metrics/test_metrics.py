@@ -36,7 +36,8 @@ def get(node: Server, path: str, timeout: float = 10) -> tuple[int, str]:
         with urlopen(request, timeout=SECONDS_MAX) as response:
             return response.status, response.read().decode()
     except HTTPError as error:
-        return error.code, error.read().decode()
+        with error:
+            return error.code, error.read().decode()
 
 
 class Scrape:

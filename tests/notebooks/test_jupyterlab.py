@@ -114,6 +114,8 @@ def run(page: Page, name: str) -> Locator:
 
 def wait_for_kernel(page: Page) -> None:
     """Runs the first cell until that works. JupyterLab drops a run while it connects to the kernel."""
+    # Before a kernel is chosen, a run would open a dialog that asks for one.
+    page.locator("#jp-main-statusbar").get_by_text("Python 3 (ipykernel) | Idle").wait_for()
     cell = page.locator(".jp-CodeCell").first
 
     def has_run() -> bool:

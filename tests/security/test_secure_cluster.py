@@ -9,6 +9,7 @@ import ssl
 import stat
 import subprocess
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -188,8 +189,11 @@ def test_a_leaked_key_is_replaced_without_downtime(cluster: Secured) -> None:
     leaked.load_cert_chain(cluster.nodes[0].data.parent / "node.pem")
 
     def works(connection: Connection) -> bool:
+        # After a failed write, `ssl` can raise the same error for other connections of that thread.
+        with ThreadPoolExecutor(1) as thread:
+            response = thread.submit(connection.call, "DescribeUserScramCredentials", 0)
         try:
-            return bool(connection.call("DescribeUserScramCredentials", 0)["results"])
+            return bool(response.result()["results"])
         except OSError:
             return False
 

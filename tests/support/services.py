@@ -8,9 +8,10 @@ import signal
 import socket
 import subprocess
 import tempfile
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
 from typing import Any
+from urllib.error import HTTPError
 
 import psutil
 import psycopg2
@@ -53,10 +54,14 @@ class Service:
 
         def is_ready() -> bool:
             assert self.process.poll() is None, log.read_text()
-            with suppress(OSError, psycopg2.OperationalError):
+            try:
                 self.probe()
-                return True
-            return False
+            except HTTPError as response:
+                response.close()
+                return False
+            except (OSError, psycopg2.OperationalError):
+                return False
+            return True
 
         until(is_ready, log.read_text)
 

@@ -2,7 +2,8 @@
 
 In a page, these blocks run in order, with the same variables, in an empty directory:
 
-- ```` ```python ````; a ```` ```text ```` block right after it is its expected output.
+- ```` ```python ````; a ```` ```text ```` block right after it is its expected output. With
+  `title="NAME.py"` and a check of `__name__`, it runs as a script in a process of its own.
 - ```` ```console ````: commands after `$ `, each followed by its expected output.
 
 `...` in an expected output stands for any text. The addresses `localhost:9092` and `127.0.0.1:9092` are replaced with
@@ -35,7 +36,9 @@ SPARK_3_PAGE = ROOT / "docs/guides/spark-3.md"
 SAIL_PAGE = ROOT / "docs/guides/sail.md"
 COMMAND_SECONDS_MAX = 60
 
-_BLOCK = re.compile(r"^(?P<indent> *)```(?P<language>\w+)[^\n]*\n(?P<code>.*?)^(?P=indent)```\n?", re.M | re.S)
+_BLOCK = re.compile(
+    r"^(?P<indent> *)```(?P<language>\w+)(?P<options>[^\n]*)\n(?P<code>.*?)^(?P=indent)```\n?", re.M | re.S
+)
 _CHECKER = doctest.OutputChecker()
 
 
@@ -46,6 +49,7 @@ class Snippet(NamedTuple):
     code: str
     line: int
     output: str | None
+    is_script: bool
 
 
 def snippets(page: Path) -> list[Snippet]:
@@ -60,7 +64,8 @@ def snippets(page: Path) -> list[Snippet]:
         if following and following["language"] == "text" and not text[block.end() : following.start()].strip():
             output = textwrap.dedent(following["code"])
         line = text.count("\n", 0, block.start("code"))
-        found.append(Snippet(block["language"], textwrap.dedent(block["code"]), line, output))
+        is_script = '.py"' in block["options"] and "if __name__" in block["code"]
+        found.append(Snippet(block["language"], textwrap.dedent(block["code"]), line, output, is_script))
     return found
 
 
@@ -92,6 +97,10 @@ def run_page(
             if snippet.language == "console":
                 for command, expected in _commands(code):
                     compare(expected, _run_command(command, bootstrap, background), where)
+                continue
+            if snippet.is_script:
+                Path("script.py").write_text(code)
+                compare(snippet.output or "...", _run_command("python script.py", bootstrap, background), where)
                 continue
             # Empty lines in front make tracebacks show the line of the page.
             compiled = compile("\n" * snippet.line + code, str(page), "exec")
