@@ -12,7 +12,8 @@ SPARK_CACHE=${SPARK_CACHE:-$here/../../.cache}
 PYTHON=${PYTHON:-python}
 # tests/lake reads Iceberg tables with 4.1.
 OTHER_SPARKS=(4.0.6 4.1.4)
-SAIL=(pysail==0.7.2 pyspark-client==4.3.0)
+# Sail rejects the client of Spark 4.3.
+SAIL=(pysail==0.7.2 pyspark-client==4.2.1)
 
 fetch_jars() { # only jars that pyspark lacks: a second slf4j or zstd would shadow Spark's
   [ -f "$SPARK_CACHE/spark-jars/.complete" ] && return 0

@@ -114,11 +114,13 @@ $(WHEELS): .venv/%.stamp: $(SOURCES)
 	@$(STEP) "MinIO" tools/scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/minio" --override-channels --channel conda-forge minio-server=2025.01.20.14.49.07
 	@touch $@
 
-# Spark before 4.2 does not start on Java 25.
+# Spark before 4.2 does not start on Java 25. It downloads JARs, so this JDK gets the trusted CAs of the default one.
+JAVA_HOME_DEFAULT = $(shell java -XshowSettings:properties -version 2>&1 | sed -n 's/^ *java.home = //p')
 OLD_JAVA := JAVA_HOME="$(CURDIR)/.cache/jdk-17/lib/jvm"
 .cache/jdk-17.stamp:
-	@tools/scripts/need micromamba
+	@tools/scripts/need micromamba java
 	@$(STEP) "JDK 17" tools/scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/jdk-17" --override-channels --channel conda-forge openjdk=17
+	@ln -sf "$(JAVA_HOME_DEFAULT)/lib/security/cacerts" .cache/jdk-17/lib/jvm/lib/security/
 	@touch $@
 
 .cache/store-emulators.stamp:
