@@ -8,6 +8,7 @@ use headwater_env::real::FolderLock;
 use headwater_env::{Disk, LockError};
 
 const PATH_VARIABLE: &str = "HEADWATER_TEST_LOCK";
+const OTHER_ARGUMENTS: [&str; 3] = ["--exact", "lock::other_process", "--nocapture"];
 
 /// The code of the second process. Does nothing in a normal test run.
 #[test]
@@ -25,7 +26,7 @@ fn other_process() {
 
 fn start_other(path: &Path) -> (Child, String) {
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "lock::other_process", "--nocapture"])
+        .args(OTHER_ARGUMENTS)
         .env(PATH_VARIABLE, path)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -66,7 +67,14 @@ fn a_lock_excludes_other_processes_and_names_its_holder() {
     };
     assert_eq!(holder.pid, other.id());
     if cfg!(target_os = "linux") {
-        assert!(holder.command.unwrap().contains("lock::other_process"));
+        // Only the start of a long command is reported, and the path of this program can have any length.
+        let program = std::env::current_exe().unwrap();
+        let whole = format!("{} {}", program.display(), OTHER_ARGUMENTS.join(" "));
+        let reported = holder.command.unwrap();
+        assert!(
+            whole.starts_with(reported.trim_end_matches('…')),
+            "`{reported}` is not the start of `{whole}`"
+        );
     }
     end(other);
     Disk::REAL.lock(&path).expect("the lock of a killed process is taken over");
