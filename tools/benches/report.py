@@ -1,6 +1,6 @@
 """Runs the benchmarks of docs/explanations/performance.md on one release build, and writes its tables and plots.
 
-    make bench NAME=report                                 everything; needs 100 idle minutes and 40 GB of disk
+    make bench NAME=report                                 everything; needs 60 to 100 idle minutes and 40 GB of disk
     make bench NAME=report BENCH_ARGS="--only mirror"      repeats some parts, for example after a failure
     python tools/benches/report.py --render                only draws the stored results again
 
