@@ -11,6 +11,8 @@ import sys
 from collections.abc import Callable, Mapping
 from types import TracebackType
 
+from headwater._terminal import printable
+
 __all__ = [
     "AuthenticationError",
     "AuthorizationError",
@@ -64,8 +66,8 @@ class HeadwaterError(Exception):
         arguments: Mapping[str, str | None] | None = None,
     ) -> None:
         self.kind = re.sub("(?<=.)(?=[A-Z])", "_", type(self).__name__.removesuffix("Error")).lower()
-        self.message = message
-        self.hint = hint or None
+        self.message = printable(message)
+        self.hint = printable(hint) if hint else None
         self.arguments = dict(arguments or {})
         self.code = code
         self.retriable = retriable
@@ -91,7 +93,8 @@ class HeadwaterError(Exception):
     def reworded(self, message: str | None = None, *, hint: str | None = None) -> HeadwaterError:
         """Returns a copy with another message or hint. It keeps the class and all other attributes."""
         copy = type(self).__new__(type(self))
-        vars(copy).update(vars(self), message=message or self.message, hint=hint or self.hint)
+        vars(copy).update(vars(self), message=printable(message or self.message))
+        copy.hint = printable(hint) if hint else self.hint
         copy.args = (copy._text(),)
         return copy
 

@@ -14,6 +14,8 @@ from contextvars import ContextVar
 from enum import IntEnum
 from typing import Any
 
+from headwater._terminal import printable
+
 # A note, such as a schema with thousands of fields, is cut after this many characters.
 NOTE_CHARACTERS_MAX = 1000
 # How many notes a process remembers, so that it does not repeat them.
@@ -99,7 +101,7 @@ def note(text: str) -> None:
     more = len(text) - NOTE_CHARACTERS_MAX
     if more > 0:
         text = f"{text[:NOTE_CHARACTERS_MAX]}… ({more:,} more characters)"
-    _notes.info(text)
+    _notes.info(printable(text))
 
 
 def note_once(text: str, subject: Hashable = None) -> None:

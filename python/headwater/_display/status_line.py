@@ -17,6 +17,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
 
 from headwater._display import notebook
+from headwater._terminal import printable
 
 SILENT_SECONDS = 2.0
 # A read that still needs this long says how to narrow it.
@@ -37,7 +38,8 @@ def is_hidden() -> bool:
 def overwrite_line(text: str) -> None:
     """Replaces the current line of the terminal, and leaves the cursor at its start."""
     # A line that wraps could not be overwritten.
-    print(f"\x1b[K{text[: shutil.get_terminal_size().columns - 1]}", end="\r", file=sys.stderr, flush=True)
+    text = printable(text)[: shutil.get_terminal_size().columns - 1]
+    print(f"\x1b[K{text}", end="\r", file=sys.stderr, flush=True)
 
 
 class _StatusLine:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import importlib
+import io
 import os
 import shutil
 import signal
@@ -22,6 +23,7 @@ from headwater._headwater import sync_path
 from headwater._process.commands import cluster_to_read, with_flags
 from headwater._process.platforms import END_OF_INPUT
 from headwater._sources.names import RAW
+from headwater._terminal import printable
 from headwater.errors import HeadwaterError, MisuseError, StorageError
 
 SUFFIXES = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json", ".parquet": "parquet"}
@@ -105,7 +107,7 @@ def _set_topic_option(session: Session, given: str, value: str) -> None:
 def _write(session: Session, result: Any, format: str, to: str | None = None) -> None:
     if format == "table":
         if result.columns == ["explain_key", "explain_value"]:
-            print(*(plan for _, plan in result.fetchall()), sep="\n")
+            print(*(printable(plan) for _, plan in result.fetchall()), sep="\n")
         else:
             width = shutil.get_terminal_size().columns if sys.stdout.isatty() else 10_000
             is_narrow = sys.stdout.isatty() and width < COLUMN_WIDTH * len(result.columns)
@@ -115,7 +117,9 @@ def _write(session: Session, result: Any, format: str, to: str | None = None) ->
                 minor = ", ".join(name for name in names if name in result.columns)
                 note(f"the terminal is too narrow for {minor}; select them by name")
                 result = result.project(f"* EXCLUDE ({minor})")
-            result.show(max_rows=TABLE_ROWS_MAX, max_width=width)
+            with contextlib.redirect_stdout(io.StringIO()) as table:
+                result.show(max_rows=TABLE_ROWS_MAX, max_width=width)
+            print(printable(table.getvalue()), end="")
         sys.stdout.flush()
         return
     # A file gets its name when it is complete. Others, such as /dev/null, must not be replaced.
@@ -135,6 +139,10 @@ def _write(session: Session, result: Any, format: str, to: str | None = None) ->
         if path and is_file:
             sync_path(written)
             written.replace(path)
+            return
+        if not path and sys.stdout.isatty():
+            with written.open(encoding="utf-8") as lines:
+                sys.stdout.writelines(map(printable, lines))
             return
         with (
             written.open("rb") as rows,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from difflib import get_close_matches
 from itertools import pairwise
 
@@ -81,7 +82,7 @@ def _syntax_hint(message: str, text: str, topics: list[str]) -> str | None:
     if text.strip() in topics:
         return f'to read the topic, write: SELECT * FROM "{text.strip()}"'
     if text.endswith(".sql") and len(text.split()) == 1:
-        return f"to run a file, use `headwater sql < {text}`"
+        return f"to run a file, use `headwater sql < {shlex.quote(text)}`"
     without_quoted = "".join(" " if token.startswith(("'", '"')) else token for token in tokens(text))
     unquoted = words(without_quoted)
     for before, word in pairwise(["", *unquoted]):

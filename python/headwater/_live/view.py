@@ -15,6 +15,7 @@ from headwater._live import status
 from headwater._live.outputs import Bundle, MarimoOutput, Output, open_output
 from headwater._process.user_warnings import for_caller
 from headwater._runtime.waits import Stopped
+from headwater._terminal import printable
 from headwater.errors import ClosedError
 
 # How long `stop` waits for a refresh that has begun.
@@ -126,7 +127,7 @@ class CellDisplay:
         return "text/html", self._output.html
 
     def text(self) -> str:
-        return "\n".join(filter(None, [self.problem, self.picture.text]))
+        return printable("\n".join(filter(None, [self.problem, self.picture.text])))
 
     def _parts(self) -> list[Bundle]:
         picture = self.picture.other or {"text/html": html.block(self.picture.html)}

@@ -14,6 +14,7 @@ from typing import Any
 
 from headwater._headwater import BackupSnapshot
 from headwater._process.platforms import use_utf8
+from headwater._terminal import printable
 from headwater.errors import ConfigError, HeadwaterError, MisuseError
 
 FAILED = 1
@@ -58,15 +59,11 @@ def cluster_to_read(
 
 def with_flags(problem: object) -> str:
     """Returns the text of an error or a warning, with options instead of Python's arguments."""
-    text = problem.describe(as_flag) if isinstance(problem, HeadwaterError) else str(problem)
+    text = problem.describe(as_flag) if isinstance(problem, HeadwaterError) else printable(str(problem))
     return re.sub("`(overwrite|retype)=True`", r"`--\1`", text)
 
 
 def as_flag(name: str, value: str | None) -> str:
     """Spells a Python argument as an option of the command line."""
     flag = "--" + _FLAGS.get(name, name).replace("_", "-")
-    if value is None:
-        return flag
-    if " " in value:
-        value = shlex.quote(value)
-    return f"{flag} {value}"
+    return flag if value is None else f"{flag} {shlex.quote(value)}"

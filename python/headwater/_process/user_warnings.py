@@ -13,6 +13,8 @@ from contextvars import ContextVar
 from types import FrameType
 from typing import Any, NamedTuple, ParamSpec, TypeVar
 
+from headwater._terminal import printable
+
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
 _LIBRARIES = {"headwater", "pytest_headwater", "pyspark_headwater", *sys.stdlib_module_names}
@@ -35,6 +37,8 @@ _thread_origin = ContextVar("thread_origin", default=_NO_LINE)
 def warn(message: str | Warning, category: type[Warning] = RuntimeWarning) -> None:
     """Issues a warning at the user's line. A `message` that is a warning keeps its own category."""
     line = _users_line()
+    if isinstance(message, str):
+        message = printable(message)
     warnings.warn_explicit(message, category, line.file, line.number, line.module, line.registry)
 
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from headwater import connect
+from headwater._terminal import printable
 from headwater.connect._config import read_tables
 from headwater.connect._runner.topics import Cluster, status_topic
 
@@ -43,7 +44,7 @@ def main(
     if action == "check":
         problems = connect.check(pipelines, cluster, config=config)
         lines = (f"{name}: {problem or 'ok'}" for name, problem in problems.items())
-        print(dumps(problems) if json else "\n".join(lines))
+        print(dumps(problems) if json else printable("\n".join(lines)))
         return 1 if any(problems.values()) else 0
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s")
     logging.getLogger("headwater.connect").setLevel(logging.INFO)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import logging
 from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
@@ -13,9 +12,10 @@ from headwater._arguments.durations import Duration
 from headwater._headwater import CopyJob, set_stop_check
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.worker import Goal, Worker
+from headwater._terminal import logger
 from headwater.copies._progress import Progress, RestoredPoint, read_status
 
-log = logging.getLogger("headwater.copies")
+log = logger("headwater.copies")
 
 _WARNINGS_MAX = 10_000
 

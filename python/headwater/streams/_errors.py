@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import logging
-
+from headwater._terminal import logger
 from headwater.errors import HeadwaterError
 
-log = logging.getLogger("headwater.streams")
+log = logger("headwater.streams")
 
 RESET_HINT = "call `job.reset()` to delete the state and read the input again, or give the job a new name"
 

@@ -10,10 +10,9 @@ use headwater_client::{
     Admin, AdminConfig, Bootstrap, Client, ClientError, ConfigError, ConfigFile, ConfigKey, ConsumerConfig,
     ProducerConfig, SecuritySettings, ShareConsumerConfig,
 };
-use headwater_error::Explain;
+use headwater_error::{Explain, printable};
 use serde::{Serialize, Serializer};
 
-use crate::escape::printable;
 use crate::failure::{Failure, print_error, print_to_stderr};
 use crate::input::read_file_blocking;
 use crate::options::key_value;

@@ -14,7 +14,6 @@ use indicatif::{DecimalBytes, ProgressBar, ProgressStyle};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::escape::printable;
 use crate::failure::{Failure, print_to_stderr};
 use crate::options::{key_value, parse_rate};
 use crate::session::Session;
@@ -131,7 +130,7 @@ impl JobFlags {
             }
             session.print(table::json(&all)).await?;
         } else if !self.quiet {
-            print_to_stderr(printable(&summary(&result, &progress), &['\n']).trim_end());
+            print_to_stderr(summary(&result, &progress).trim_end());
         }
         Ok(())
     }
@@ -185,7 +184,7 @@ impl Display {
     }
 
     fn print(&self, text: &str) {
-        self.bar.suspend(|| print_to_stderr(&printable(text, &['\n'])));
+        self.bar.suspend(|| print_to_stderr(text));
     }
 }
 
@@ -221,7 +220,7 @@ impl From<Error> for Failure {
                 Self::Interrupted
             }
             Error::Invalid(message) => Self::usage(message),
-            error => Self::new(error.explain().map_text(&|text| printable(text, &[]))),
+            error => Self::new(error),
         }
     }
 }

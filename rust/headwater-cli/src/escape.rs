@@ -1,5 +1,4 @@
-//! Backslash escapes in separators and formats: `\n`, `\t`, `\r`, `\0`, `\\`, `\xHH`. Also escapes output for
-//! terminals.
+//! Backslash escapes in separators and formats: `\n`, `\t`, `\r`, `\0`, `\\`, `\xHH`.
 
 /// The bytes of an argument after unescaping. A separate type, because clap treats `Vec` as a repeatable argument.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,20 +42,6 @@ fn escape(after: &str) -> Result<(u8, &str), String> {
         _ => return Err("unknown escape; expected `\\n`, `\\t`, `\\r`, `\\0`, `\\\\` or `\\xHH`".to_owned()),
     };
     Ok((byte, &after[1..]))
-}
-
-/// Replaces control characters, except those in `kept`, with escapes. Names and records may come from anyone, and
-/// terminals execute control characters.
-pub(crate) fn printable(text: &str, kept: &[char]) -> String {
-    let mut shown = String::with_capacity(text.len());
-    for character in text.chars() {
-        if character.is_control() && !kept.contains(&character) {
-            shown.extend(character.escape_default());
-        } else {
-            shown.push(character);
-        }
-    }
-    shown
 }
 
 /// Parses a separator of at least one byte.

@@ -5,7 +5,7 @@ use std::io;
 
 use headwater_client::admin::ItemResults;
 use headwater_client::{ClientError, ConfigError, ErrorCode, ProduceError};
-use headwater_error::{Explain, Explanation};
+use headwater_error::{Explain, Explanation, LAYOUT, printable};
 
 /// Exit code for success.
 pub(crate) const EXIT_SUCCESS: i32 = 0;
@@ -97,8 +97,9 @@ pub(crate) fn print_error(message: &str, hint: Option<&str>) {
     }
 }
 
-/// Writes one line to stderr. Errors are ignored: there is no other place to report them.
+/// Writes one line to stderr, without escape codes. Errors are ignored: there is no other place to report them.
 pub(crate) fn print_to_stderr(line: &str) {
+    let line = printable(line, LAYOUT);
     drop(io::Write::write_fmt(&mut io::stderr().lock(), format_args!("{line}\n")));
 }
 

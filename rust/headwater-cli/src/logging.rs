@@ -11,12 +11,14 @@ use std::time::{Duration, Instant};
 
 use headwater_broker::DATA_LOSS;
 use headwater_env::sync::Mutex;
+use headwater_error::printable;
 use headwater_security::AUDIT;
 use tracing::callsite::Identifier;
 use tracing::field::Field;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::EnvFilter;
-use tracing_subscriber::fmt::format::{self, Writer};
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{self, DefaultFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
@@ -57,6 +59,7 @@ pub fn log_to_stderr(filter: &str) {
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
         .with_ansi(has_colors)
+        .fmt_fields(PrintableFields)
         .event_format(WithoutRepeats {
             format: format::format().with_ansi(has_colors),
             statements: Mutex::default(),
@@ -64,6 +67,17 @@ pub fn log_to_stderr(filter: &str) {
         .finish();
     // Fails if an earlier run or the host has installed a subscriber, which then receives the log lines.
     drop(tracing::subscriber::set_global_default(subscriber));
+}
+
+/// The usual fields, on one line and without escape codes.
+struct PrintableFields;
+
+impl<'a> FormatFields<'a> for PrintableFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'a>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&printable(&text, &[]))
+    }
 }
 
 /// The usual format, without the repeats of warnings and errors.

@@ -14,6 +14,7 @@ use std::time::Duration;
 use headwater_client::{Bootstrap, ClientConfig};
 use headwater_env::Env;
 use headwater_env::process::StopSignals;
+use headwater_error::{LAYOUT, printable};
 use tokio::runtime::Builder;
 use tokio_util::sync::CancellationToken;
 
@@ -57,10 +58,15 @@ impl Session {
         }
     }
 
-    /// Writes `text` to stdout.
+    /// Writes `text` to stdout, without escape codes.
     pub(crate) async fn print(&self, text: String) -> Result<(), Failure> {
+        self.print_after("", &text).await
+    }
+
+    /// Like [`Self::print`], after our own escape `codes`.
+    pub(crate) async fn print_after(&self, codes: &'static str, text: &str) -> Result<(), Failure> {
         let mut output = Output::stdout(&self.env);
-        output.buffer().extend_from_slice(text.as_bytes());
+        output.buffer().extend_from_slice([codes, &printable(text, LAYOUT)].concat().as_bytes());
         output.close().await
     }
 }

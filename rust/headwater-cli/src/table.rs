@@ -3,8 +3,7 @@
 use std::fmt::Write as _;
 
 pub(crate) use headwater_client::counted;
-
-use crate::escape::printable;
+use headwater_error::printable;
 
 /// A text table with a header and aligned columns.
 pub(crate) struct Table {
@@ -82,7 +81,7 @@ mod tests {
     fn control_characters_are_escaped() {
         let mut table = Table::new(&["GROUP"]);
         table.row(["\u{1b}]0;title\u{7}\n\u{9b}2J".to_owned()]);
-        assert_eq!(table.render(), "GROUP\n\\u{1b}]0;title\\u{7}\\n\\u{9b}2J\n");
+        assert_eq!(table.render(), "GROUP\n\\u001b]0;title\\u0007\\n\\u009b2J\n");
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use futures_util::future::try_join_all;
 use headwater_client::admin::{ClusterHealth, ConfigResource, GroupLag};
 use headwater_client::{Admin, ClientError, ErrorCode};
+use headwater_error::shell_word;
 
 use crate::Severity::{Error, Warning};
 use crate::settings::Defaults;
@@ -65,7 +66,7 @@ pub(crate) async fn check(
 fn given_up(group: &GroupLag, now_ms: i64) -> Option<Finding> {
     let id = &group.id;
     let counts = group.given_up()?;
-    let quoted = shlex::try_quote(id).unwrap_or("GROUP".into());
+    let quoted = shell_word(id, "GROUP");
     let remedies = [
         (counts.dead_letters, format!("fix the cause, and run `headwater group redrive {quoted}`")),
         (counts.dropped, format!("set `{DEAD_LETTER_TOPIC}` for the group to keep such records")),

@@ -6,8 +6,12 @@
 //!
 //! Logs, table cells and Kafka's responses have room for only one line. For them, `Display` writes `message; hint`.
 
+mod terminal;
+
 use std::fmt::{self, Display};
 use std::io;
+
+pub use terminal::{LAYOUT, printable, shell_word};
 
 /// What went wrong, and what to do about it. It has the size of a pointer, so that results stay small.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,12 +85,10 @@ impl Explanation {
         self
     }
 
-    /// Returns the message, and `hint:` with the hint on a second line.
+    /// Returns the message, and `hint:` with the hint on a second line, for a terminal.
     pub fn to_lines(&self) -> String {
-        match self.hint() {
-            Some(hint) => format!("{}\nhint: {hint}", self.message()),
-            None => self.message().to_owned(),
-        }
+        let hint = self.hint().map(|hint| format!("\nhint: {hint}")).unwrap_or_default();
+        printable(&[self.message(), &hint].concat(), LAYOUT)
     }
 }
 

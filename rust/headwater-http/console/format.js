@@ -60,3 +60,6 @@ export function ranges(numbers) {
   }
   return runs.map(({ first, last }) => (first === last ? first : `${first}–${last}`)).join(", ");
 }
+
+/** Quotes one word of a command that users paste into a shell. */
+export const shellWord = (word) => (/^[\w.:/@+-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`);

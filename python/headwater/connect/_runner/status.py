@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import time
 from collections.abc import Mapping
 from contextlib import closing
@@ -12,11 +11,12 @@ from typing import Any, get_type_hints
 from headwater._clients.types import ClusterLike
 from headwater._display import html
 from headwater._runtime.waits import watched
+from headwater._terminal import logger, printable
 from headwater.connect._config import fits
 from headwater.connect._runner.topics import Cluster, status_topic
 from headwater.errors import AuthorizationError
 
-log = logging.getLogger("headwater.connect")
+log = logger("headwater.connect")
 
 HEARTBEAT_SECONDS = 10
 _LOST_SECONDS = 3 * HEARTBEAT_SECONDS
@@ -108,7 +108,7 @@ class Statuses(dict[str, Status]):
         rows = [tuple(title.upper() for title in _HEAD), *self._rows()]
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
-        return "\n".join(lines + self._notes())
+        return printable("\n".join(lines + self._notes()))
 
     def _repr_html_(self) -> str:
         return html.table("Pipelines", _HEAD, self._rows(), "; ".join(self._notes()))

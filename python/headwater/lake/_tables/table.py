@@ -8,7 +8,6 @@ never repeated. So a crash, a lost response and a second exporter are all handle
 
 from __future__ import annotations
 
-import logging
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, suppress
@@ -19,13 +18,14 @@ from pathlib import Path
 from typing import IO, Any, ClassVar, Literal, NamedTuple
 
 from headwater._headwater import TableColumns, TableRows
+from headwater._terminal import logger
 from headwater.errors import MisuseError, OffsetError
 from headwater.lake._errors import ConflictError
 from headwater.lake._state.partitioning import Folder, FolderValue
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import Store
 
-log = logging.getLogger("headwater.lake")
+log = logger("headwater.lake")
 
 Format = Literal["parquet", "iceberg", "delta"]
 # The values by which a table has divided its rows. Only the table interprets them.

@@ -25,6 +25,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use headwater_controller::{LostReplica, PartitionImage};
 use headwater_env::Env;
 use headwater_env::time::Backoff;
+use headwater_error::shell_word;
 use headwater_log::{Damage, SegmentRebuild, StorageError};
 use headwater_record::{TopicPartition, Uuid};
 use tokio::sync::Semaphore;
@@ -231,7 +232,7 @@ impl Repair<'_> {
 
     fn describe(&self, damage: &Damage, failure: &Failure) -> String {
         let id = &self.id;
-        let directory = self.context.partitions.log_dir.path().display();
+        let directory = self.context.partitions.log_dir.path().to_string_lossy();
         let records = match failure {
             Failure::Storage(error) => return format!("{damage}; cannot repair {id}, retrying: {error}"),
             Failure::NoCopy(Some(offsets)) => {
@@ -241,7 +242,8 @@ impl Repair<'_> {
         };
         format!(
             "{damage}; no running node has an intact copy of {records}: start a node that has one, or stop this node \
-             and skip the damaged records with `headwater repair {directory}`"
+             and skip the damaged records with `headwater repair {}`",
+            shell_word(&directory, "DIRECTORY")
         )
     }
 

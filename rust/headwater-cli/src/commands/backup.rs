@@ -11,12 +11,12 @@ use headwater_copier::{
     Selection, backup, check_backup, describe_backup, restore,
 };
 use headwater_env::net;
+use headwater_error::printable;
 use headwater_http::MetricsServer;
 use indicatif::{DecimalBytes, HumanDuration};
 
 use crate::client_flags::{ClientFlags, SourceFlags};
 use crate::copying::{CopyFlags, JobFlags, suggest_subcommand, summary};
-use crate::escape::printable;
 use crate::failure::{Failure, print_error, print_to_stderr};
 use crate::options::{examples, parse_rate};
 use crate::session::Session;
@@ -443,14 +443,11 @@ fn show(stored: &BackupDescription) -> String {
             }));
         }
     }
-    printable(
-        &format!(
-            "backup of the cluster {}\n{}\nlast recovery point: {}\n\n{}{notes}",
-            stored.cluster_id,
-            contents(stored),
-            stored.recovery_point.map_or("none".into(), |point| timestamp::show(point.time_ms)),
-            table.render()
-        ),
-        &['\n'],
+    format!(
+        "backup of the cluster {}\n{}\nlast recovery point: {}\n\n{}{notes}",
+        stored.cluster_id,
+        contents(stored),
+        stored.recovery_point.map_or("none".into(), |point| timestamp::show(point.time_ms)),
+        table.render()
     )
 }

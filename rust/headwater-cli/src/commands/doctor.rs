@@ -6,9 +6,9 @@ use std::time::Duration;
 use clap::Args;
 use headwater_arrow::parse_duration;
 use headwater_doctor::{Options, Report, Severity, examine};
+use headwater_error::printable;
 
 use crate::client_flags::{ClientFlags, wait_for_token};
-use crate::escape::printable;
 use crate::failure::{DEGRADED, Failure, UNAVAILABLE, print_to_stderr};
 use crate::options::examples;
 use crate::session::Session;

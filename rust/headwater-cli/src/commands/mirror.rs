@@ -6,10 +6,10 @@ use clap::{Args, Subcommand};
 use headwater_arrow::parse_duration;
 use headwater_client::mirror::{MirrorState, MirrorStatus};
 use headwater_copier::{Beyond, Job, PromotionPlan, Selection, copy, promote, status, unlock};
+use headwater_error::printable;
 
 use crate::client_flags::{ClientFlags, SourceFlags};
 use crate::copying::{CopyFlags, JobFlags, states, suggest_subcommand, summary};
-use crate::escape::printable;
 use crate::failure::{DEGRADED, Failure, print_to_stderr};
 use crate::options::{examples, key_value};
 use crate::session::Session;

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use headwater_client::Admin;
 use headwater_client::admin::{QuotaChanges, QuotaEntity, Quotas};
+use headwater_error::printable;
 use serde::Serialize;
 
 use crate::client_flags::ClientFlags;
-use crate::escape::printable;
 use crate::failure::{Failure, print_to_stderr};
 use crate::options::{examples, parse_rate};
 use crate::session::Session;

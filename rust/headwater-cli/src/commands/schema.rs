@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use headwater_error::printable;
 use headwater_registry::{
     Candidate, LEVELS, Listed, MODES, POLICIES, Registry, Reply, SchemaId, Settings, Subject, VersionId,
 };
 use serde_json::Value;
 
 use crate::client_flags::ClientFlags;
-use crate::escape::printable;
 use crate::failure::Failure;
 use crate::input::read_file;
 use crate::options::{examples, key_value};
@@ -202,7 +202,7 @@ impl<T: Args> With<T> {
     }
 
     async fn print<V>(&self, session: &Session, reply: &Reply<V>, text: &str) -> Result<(), Failure> {
-        let text = printable(text.trim_end(), &['\n']) + "\n";
+        let text = format!("{}\n", text.trim_end());
         session.print(if self.json { table::json(&reply.json) } else { text }).await
     }
 }

@@ -2,6 +2,8 @@
 
 use std::io::Write;
 
+use headwater_error::{LAYOUT, printable};
+
 use super::LocatedRecord;
 use crate::{escape, timestamp};
 
@@ -106,8 +108,9 @@ fn raw_data(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-fn printable_data(out: &mut Vec<u8>, bytes: &[u8]) {
-    let text = escape::printable(&String::from_utf8_lossy(bytes), &['\n', '\t']);
+/// Appends `bytes` as text for a terminal.
+pub(crate) fn printable_data(out: &mut Vec<u8>, bytes: &[u8]) {
+    let text = printable(&String::from_utf8_lossy(bytes), LAYOUT);
     out.extend_from_slice(text.as_bytes());
 }
 
@@ -162,7 +165,7 @@ mod tests {
     #[test]
     fn only_the_format_can_control_a_terminal() {
         let shown = show_on(r"\x1b[1m%v %k", Some(b"a\tb"), Some(b"\x1b]0;title\x07"), true);
-        assert_eq!(String::from_utf8(shown).unwrap(), "\u{1b}[1m\\u{1b}]0;title\\u{7} a\tb");
+        assert_eq!(String::from_utf8(shown).unwrap(), "\u{1b}[1m\\u001b]0;title\\u0007 a\tb");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 mod format;
 mod line;
 
-pub(crate) use format::{Format, PLACEHOLDERS};
+pub(crate) use format::{Format, PLACEHOLDERS, printable_data};
 pub(crate) use headwater_client::json::{
     JsonRecord, LocatedRecord, OwnedHeader, json_line_bytes_max, write_json,
 };

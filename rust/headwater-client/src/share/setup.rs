@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use headwater_error::{Explain, Explanation};
+use headwater_error::{Explain, Explanation, shell_word};
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::share_fetch::Retries;
 
@@ -71,7 +71,8 @@ impl Setup {
             );
             return Some(problem.with_hint(&format!(
                 "an administrator can create a topic `dlq.NAME` with `{ACCEPTS_LETTERS}=true`, and run \
-                 `headwater config alter --group {group} -c {DEAD_LETTER_TOPIC}=dlq.NAME -c {COPY_RECORD}=true`"
+                 `headwater config alter --group {} -c {DEAD_LETTER_TOPIC}=dlq.NAME -c {COPY_RECORD}=true`",
+                shell_word(group, "GROUP")
             )));
         }
         (is_new && self.lacks_backoff).then(|| {
@@ -142,8 +143,9 @@ pub(super) async fn prepare(shared: &Shared) -> Result<(), ClientError> {
              which this user may not do"
         )
         .with_hint(&format!(
-            "an administrator can run `headwater config alter --group {group} -c {START}={start}` \
-             before the first worker starts, or `headwater group reset` later"
+            "an administrator can run `headwater config alter --group {} -c {START}={start}` \
+             before the first worker starts, or `headwater group reset` later",
+            shell_word(group, "GROUP")
         ));
         state.warnings.insert(warning);
     }

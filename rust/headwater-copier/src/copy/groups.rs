@@ -10,7 +10,7 @@ use std::time::Duration;
 use headwater_client::admin::GroupType;
 use headwater_client::mirror::{PointGroup, RecoveryPoint};
 use headwater_client::{Admin, ClientError, ErrorCode, OffsetAndMetadata};
-use headwater_error::Explain;
+use headwater_error::{Explain, shell_word};
 use headwater_record::TopicPartition;
 use tokio::time::Instant;
 
@@ -234,8 +234,7 @@ fn is_copied(context: &Context<'_>, target: &TopicPartition, offset: i64) -> boo
 
 /// Returns the commands that give a group these offsets.
 pub(crate) fn reset_hint(group: &str, offsets: &GroupOffsets) -> String {
-    // Any client can choose a group's name, and an operator pastes these commands into a shell.
-    let group = shlex::try_quote(group).unwrap_or("GROUP".into());
+    let group = shell_word(group, "GROUP");
     let mut topics = BTreeMap::<&str, Vec<String>>::new();
     for (name, at) in offsets {
         topics.entry(&name.topic).or_default().push(format!("{}:{}", name.partition, at.offset));

@@ -9,7 +9,7 @@ import { partitionList, topicLink } from "../components/partitions.js";
 import { Settings } from "../components/settings.js";
 import { Loaded, Notice, State } from "../components/status.js";
 import { Table } from "../components/table.js";
-import { compact, counted, duration, lagInRecords, lagInTime, number } from "../format.js";
+import { compact, counted, duration, lagInRecords, lagInTime, number, shellWord } from "../format.js";
 import { useResource } from "../resource.js";
 import { link, queryString } from "../router.js";
 import { html, useState } from "../view.js";
@@ -120,7 +120,7 @@ function GivenUp({ id, dead_letters: letters, dropped, removed }) {
   return total > 0 && html`
     <${Notice} tone="warn">
       The group has given up ${counted(total, "record")}: ${details}.
-      ${letters > 0 && html` To send the dead letters back, run <code>headwater group redrive ${id}</code>.`}
+      ${letters > 0 && html` To send the dead letters back, run <code>headwater group redrive ${shellWord(id)}</code>.`}
     <//>`;
 }
 

@@ -8,11 +8,11 @@ use std::net::IpAddr;
 use clap::{Args, Subcommand};
 use headwater_client::Admin;
 use headwater_client::admin::{Acl, AclFilter, Permission};
+use headwater_error::printable;
 use serde::Serialize;
 
 use self::sentence::Sentence;
 use crate::client_flags::ClientFlags;
-use crate::escape::printable;
 use crate::failure::{Failure, all_or_failure, print_to_stderr};
 use crate::options::examples;
 use crate::session::Session;

@@ -7,9 +7,9 @@ use std::time::Duration;
 use clap::Args;
 use headwater_client::Admin;
 use headwater_client::admin::{ClusterHealth, NodeHealth, TopicHealth, Verdict};
+use headwater_error::printable;
 
 use crate::client_flags::{ClientFlags, wait_for_token};
-use crate::escape::printable;
 use crate::failure::{DEGRADED, Failure, UNAVAILABLE};
 use crate::options::examples;
 use crate::session::Session;
@@ -88,7 +88,7 @@ impl Status {
             if self.json {
                 session.print(serde_json::to_string(&health).unwrap_or_default() + "\n").await?;
             } else if std::io::stdout().is_terminal() {
-                session.print(format!("{CLEAR_SCREEN}{text}\nchecked at {now}\n")).await?;
+                session.print_after(CLEAR_SCREEN, &format!("{text}\nchecked at {now}\n")).await?;
             } else if text != shown {
                 session.print(format!("{text}\nchecked at {now}\n\n")).await?;
             }

@@ -27,7 +27,7 @@ use crate::escape::{self, Unescaped};
 use crate::failure::{Failure, print_to_stderr};
 use crate::options::examples;
 use crate::output::Output;
-use crate::record_text::{Format, LocatedRecord, PLACEHOLDERS, write_json};
+use crate::record_text::{Format, LocatedRecord, PLACEHOLDERS, printable_data, write_json};
 use crate::session::Session;
 use crate::values::FormatFlags;
 
@@ -234,7 +234,12 @@ impl Consume {
 
     /// Appends one record as text to `output`.
     fn print(&self, output: &mut Vec<u8>, record: &LocatedRecord<'_>, to_terminal: bool) {
-        if self.json {
+        if self.json && to_terminal {
+            // JSON only escapes the first 32 control characters.
+            let mut line = Vec::new();
+            write_json(&mut line, record);
+            printable_data(output, &line);
+        } else if self.json {
             write_json(output, record);
         } else {
             self.format.write(output, record, &self.null.0, to_terminal);

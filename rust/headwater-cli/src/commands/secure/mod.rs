@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use headwater_env::{Disk, Env};
+use headwater_error::shell_word;
 use headwater_security::ScramCredential;
 use node::Node;
 use serde_json::json;
@@ -234,5 +235,5 @@ fn not_written(error: io::Error) -> Failure {
 
 /// Quotes a path for the shell, if necessary.
 fn quoted(path: &Path) -> String {
-    shlex::try_quote(&path.to_string_lossy()).unwrap_or("PATH".into()).into_owned()
+    shell_word(&path.to_string_lossy(), "PATH").into_owned()
 }

@@ -12,6 +12,7 @@ use headwater_client::admin::{
     parse_scram_mechanism,
 };
 use headwater_client::{Admin, ErrorCode};
+use headwater_error::shell_word;
 use serde::Serialize;
 
 use self::client_file::{ClientFile, Login};
@@ -286,6 +287,7 @@ async fn report_remaining(admin: &Admin, user: &str) {
             for one in &acls {
                 acl::report("remaining ACL", one);
             }
+            let principal = shell_word(&principal, "PRINCIPAL");
             print_to_stderr(&format!("hint: `headwater acl delete {principal}` removes the ACLs"));
         }
         Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => {}
