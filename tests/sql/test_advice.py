@@ -1,4 +1,4 @@
-"""Each test follows a hint or a note about the type of a field, and then gets its answer."""
+"""Each test follows a hint about the type of a field, and then gets its answer."""
 
 from __future__ import annotations
 
@@ -75,37 +75,25 @@ def test_the_command_names_its_own_option(broker: Any, sales: str) -> None:
 
 
 LOCAL_TIMES = """
-import json, logging, re, sys
-from datetime import UTC, datetime
+import json, re, sys
+from datetime import datetime
 import headwater
 
-notes = []
-logging.getLogger("headwater.notes").addFilter(lambda note: notes.append(note.getMessage()))
 address, topic = sys.argv[1:]
 with headwater.Producer(address) as producer:
-    producer.produce(topic, json.dumps({"local": datetime.now(), "zoned": datetime.now(UTC)}, default=str))
+    producer.produce(topic, json.dumps({"local": datetime.now()}, default=str))
 
-def run(condition, before=""):
-    notes.clear()
-    [(count,)] = headwater.sql(f'{before} SELECT count(*) FROM "{topic}" WHERE {condition}', address).fetchall()
-    remedies = re.findall("`(SET TimeZone.*;)`", "".join(notes))
-    print(count, len(remedies))
-    return "".join(remedies)
-
-recent = "> now() - INTERVAL 1 HOUR"
-run(f"zoned {recent} AND __timestamp {recent}")
-run("local > '2020-01-01'")
-remedy = run(f"local {recent}")
-run(f"local {recent}")
-run(f"local {recent}", remedy)
+query = f'SELECT count(*) FROM "{topic}" WHERE local > now() - INTERVAL 1 HOUR'
+try:
+    headwater.sql(query, address)
+except headwater.errors.QueryError as error:
+    [remedy] = re.findall("`(SET TimeZone.*;)`", error.hint)
+    print(remedy, headwater.sql(remedy + query, address).fetchall())
 """
 
 
 @pytest.mark.unix("the variable TZ")
-@pytest.mark.parametrize(
-    ("zone", "expected"),
-    [("America/New_York", ["1 0", "1 0", "0 1", "0 0", "1 0"]), ("UTC", ["1 0"] * 5)],
-)
-def test_a_note_says_once_how_to_read_local_times(broker: Any, topic: str, zone: str, expected: list[str]) -> None:
+def test_a_hint_says_how_to_read_local_times(broker: Any, topic: str) -> None:
     command = [sys.executable, "-c", LOCAL_TIMES, broker.bootstrap_servers, topic]
-    assert subprocess.check_output(command, text=True, env=os.environ | {"TZ": zone}).splitlines() == expected
+    output = subprocess.check_output(command, text=True, env=os.environ | {"TZ": "America/New_York"})
+    assert output == "SET TimeZone = 'America/New_York'; [(1,)]\n"

@@ -32,7 +32,7 @@ def plain(broker: headwater.Broker) -> str:
         ("FROM plain WHERE __OFFSET > 1", "n __offset", [(2, 2)]),
         ("SELECT * EXCLUDE (__offset) FROM plain WHERE __offset > 1", "n", [(2,)]),
         ("SELECT *, n AS __key FROM plain LIMIT 1", "n __key", [(1, 1)]),
-        ("FROM plain WHERE __offset > 1 UNION FROM plain WHERE n = 2", "n __offset", [(2, 2)]),
+        ("FROM plain WHERE __offset > 1 UNION ALL FROM plain WHERE n = 2", "n __offset", [(2, 2)] * 2),
         ("SELECT max(__offset) AS m FROM (FROM plain UNION ALL FROM plain)", "m", [(2,)]),
         ("SELECT count(__key) AS m FROM plain WHERE __key IS NULL AND n = 1", "m", [(0,)]),
         ("CREATE VIEW v AS FROM plain; SELECT max(__offset) AS m FROM v", "m", [(2,)]),
@@ -107,18 +107,3 @@ def test_a_text_key_is_found_and_written_as_it_is(broker: Any, topic: str, tmp_p
     command = [sys.executable, "-m", "headwater", "sql", "-b", broker.bootstrap_servers, "--to", tmp_path / "rows.csv"]
     subprocess.run([*command, f"FROM \"{topic}\" WHERE __key = '{key}'"], check=True)
     assert (tmp_path / "rows.csv").read_text("utf-8") == f"n,__key\n1,{key}\n"
-
-
-@pytest.mark.parametrize(
-    "query",
-    [
-        "SELECT DISTINCT * FROM plain WHERE __offset >= 0",
-        "SELECT DISTINCT p.* FROM plain p ORDER BY __offset",
-        "SELECT n FROM plain a NATURAL JOIN plain b ORDER BY a.__offset",
-        "CREATE VIEW v AS SELECT DISTINCT * FROM plain; FROM v JOIN plain p USING (n) WHERE p.__offset >= 0",
-    ],
-)
-def test_comparing_whole_rows_with_a_named_column_warns(broker: headwater.Broker, plain: str, query: str) -> None:
-    with pytest.warns(RuntimeWarning, match=r"also compares __offset.*`\* EXCLUDE \(__offset\)`"):
-        headwater.sql(query, broker)
-    assert len(headwater.sql("SELECT DISTINCT * EXCLUDE (__offset) FROM plain WHERE __offset >= 0", broker)) == 2

@@ -3,7 +3,7 @@
     statement ─► syntax ─► planner ─► reader ─► executor ─► DuckDB
                     Query      Need      Part        rows
 
-    syntax     translates DuckDB's syntax tree into a `Query`; no other module knows that tree
+    syntax     translates DuckDB's syntax `tree` into a `Query`
     planner    pure functions that say which columns and records a query needs of each topic, and what to try next
     reader     selects these records; `bounds` turns its conditions into offsets, times and keys
     executor   runs the statement, and repeats it if it turns out to need more
@@ -15,5 +15,6 @@ do not understand has no plan, and reads its topics in full.
 
 `session` keeps the connection, `script` splits and rewrites statements, `mistakes` adds hints to errors,
 `advice` suggests types for fields, and `interruption` handles Ctrl-C. `duckdb1` has what only DuckDB 1.5 needs.
+`comparisons` follows the `marks` of columns through the tree, and rejects comparisons that would give wrong results.
 `cli` is the command, and `live` is `watch_sql`.
 """

@@ -1,4 +1,4 @@
-"""Advice for fields that lack the type that a statement expects: numbers as text, times as numbers, and local times.
+"""Advice for fields that lack the type that a statement expects: numbers as text, and times as numbers.
 
 It looks at the first values of the fields that the statement names. It never changes a type itself.
 """
@@ -7,20 +7,17 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterator, Sequence
-from datetime import datetime
 from decimal import Decimal
 from typing import Any, NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headwater._display.notebook import note_once
 from headwater._duckdb.query import Path
 from headwater._sources.names import RAW
 from headwater._sources.source import Source
 
 EXAMINED_ROWS = 1000
-_CLOCKS = {"now", "ago", "today", "current_date", "current_timestamp", "get_current_timestamp", "localtimestamp"}
 # A leading zero marks a code, which is no number.
 _WHOLE = re.compile(r"[+-]?(0|[1-9]\d{0,17})")
 _FRACTION = re.compile(r"[+-]?(0|[1-9]\d*)?(\.\d+)?([eE][+-]?\d+)?")
@@ -156,28 +153,3 @@ def _named_fields(source: Source, names: Collection[str]) -> Iterator[tuple[Path
     for field in pa.schema(source):
         if field.name not in source.record and not field.name.startswith("__"):
             yield from within((field.name,), field.type)
-
-
-def note_times_without_zone(connection: Any, sources: Sequence[Source], names: Collection[str]) -> None:
-    """Says how to read local times, if a statement with these `names` may compare them with the clock."""
-    chooses_zone = "timezone" in names or {"at", "time", "zone"}.issubset(names)
-    is_outside_utc = bool(datetime.now().astimezone().utcoffset())
-    if _CLOCKS.isdisjoint(names) or chooses_zone or not is_outside_utc:
-        return
-    if _zone(connection) != "UTC":
-        return
-    # A new cursor has DuckDB's default, which is the zone of this machine.
-    with connection.cursor() as cursor:
-        local_zone = _zone(cursor)
-    for source in sources:
-        for path, kind in _named_fields(source, names):
-            if pa.types.is_timestamp(kind) and kind.tz is None:
-                note_once(
-                    f"`{'.'.join(path)}` in {source.plan.topic} has no time zone, so SQL takes it for UTC; if it is "
-                    f"local time, as from `datetime.now()`, begin the query with `SET TimeZone = '{local_zone}';`"
-                )
-
-
-def _zone(connection: Any) -> str:
-    [(name,)] = connection.execute("SELECT current_setting('TimeZone')").fetchall()
-    return str(name)

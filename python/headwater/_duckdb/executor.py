@@ -21,13 +21,13 @@ from headwater._dataframes.variants import has_json
 from headwater._display.notebook import note
 from headwater._duckdb import advice, files, mistakes
 from headwater._duckdb.bounds import Bounds
+from headwater._duckdb.comparisons import ROW_KEYWORDS, Comparisons
 from headwater._duckdb.planner import Effort, Need, repeated_columns
 from headwater._duckdb.query import RESULT, Query
 from headwater._duckdb.reader import Part, Reader
 from headwater._duckdb.rows import Rows
-from headwater._duckdb.script import COMPARISONS, keyword, quoted, split_query, tokens
+from headwater._duckdb.script import keyword, quoted, split_query, tokens
 from headwater._duckdb.views import View, Views
-from headwater._process.user_warnings import warn
 from headwater._sources.source import Source
 from headwater.errors import CorruptRecordError
 from headwater.lake._errors import FileChangedError
@@ -43,6 +43,7 @@ class Executor:
         open_view: returns the source of a view, and the same one each time.
         watch: lets Ctrl-C end a read of the calling thread.
         expects_merges: whether an export has replaced a file during an earlier run of this statement.
+        needs_zone: whether the machine is outside UTC, and the user has not set a time zone.
 
     Attributes:
         has_json: whether a table of the statement has a `variant`.
@@ -57,7 +58,9 @@ class Executor:
         watch: Callable[[], None],
         *,
         expects_merges: bool,
+        needs_zone: bool,
     ) -> None:
+        self._needs_zone = needs_zone
         self._expects_merges = expects_merges
         self._connection = views.connection
         self._views = views
@@ -68,8 +71,8 @@ class Executor:
         # The exceptions of reads, of which DuckDB only passes on the text.
         self._failures: list[Any] = []
         self._names = views.used_names(text)
-        # The columns that topics have only because the statement names them.
-        self._added: set[str] = set()
+        # The columns that each table has only because the statement names them.
+        self._added: dict[str, list[str]] = {}
         # The files that DuckDB reads by itself in the running attempt.
         self._files: list[LocalFiles] = []
         self.has_json = False
@@ -139,21 +142,14 @@ class Executor:
                     raise
                 continue
             if _has_enough_rows(parts, result):
-                self._warn_of_compared_columns()
-                advice.note_times_without_zone(self._connection, sources, self._names)
                 return result
             effort = effort._replace(searches=effort.searches + 1)
 
-    def _warn_of_compared_columns(self) -> None:
-        """Warns if a column that the statement names for another purpose decides which rows are equal."""
-        if not self._added:
-            return
-        added = ", ".join(sorted(self._added))
-        for comparison in sorted(COMPARISONS.keys() & self._names):
-            warn(
-                f"`{comparison}` also compares {added}, because a column of the record that a statement names is part "
-                f"of its topics; select `* EXCLUDE ({added})` from them, or list the columns to compare"
-            )
+    def _check_comparisons(self, statement: str) -> None:
+        compares_added = any(self._added.values()) and not ROW_KEYWORDS.isdisjoint(self._names)
+        if compares_added or self._needs_zone:
+            added = {view.name.lower(): self._added.get(view.table, []) for view in self._views.current}
+            Comparisons(self._views, added, self._params, needs_zone=self._needs_zone).check(statement)
 
     def _read(self, reader: Reader, needs: Mapping[View, Need], effort: Effort) -> list[Part]:
         """Begins an attempt, and gives each view its rows."""
@@ -174,7 +170,7 @@ class Executor:
 
     def _show(self, table: str, source: Source, columns: list[str] | None) -> str:
         rows = Rows(source, columns, self._names, self._watch, self._failures)
-        self._added.update(rows.added)
+        self._added[table] = rows.added
         self.has_json |= any(map(has_json, rows.schema))
         stored = rows.local_files()
         if stored and files.can_read(self._connection, stored, rows.schema.names):
@@ -195,8 +191,7 @@ class Executor:
 
     def _execute(self, query: Query | None) -> Result:
         """Runs the statement, and ends the attempt."""
-        if keyword(self._text) == "execute":
-            self._prepare_again()
+        self._check_comparisons(self._prepare_again() if keyword(self._text) == "execute" else self._text)
         result = self._connection.sql(self._text, params=self._params)
         has_rows = result is not None and not self._is_status(result)
         if has_rows:
@@ -210,9 +205,10 @@ class Executor:
     def _without_repeats(self, query: Query | None, result: duckdb.DuckDBPyRelation) -> duckdb.DuckDBPyRelation:
         """In `SELECT *, __offset`, the star has the column too, but the user wants it once."""
         # DuckDB 1.5 numbers the second column if the statement has parameters.
-        numbered = {f"{name}_1": name for name in self._added}
+        added = {name for names in self._added.values() for name in names}
+        numbered = {f"{name}_1": name for name in added}
         columns = [numbered.get(name, name) for name in result.columns]
-        repeated = repeated_columns(query, columns, self._added) if query else set()
+        repeated = repeated_columns(query, columns, added) if query else set()
         kept = [f"#{at + 1} AS {quoted(name)}" for at, name in enumerate(columns) if at not in repeated]
         return result.project(", ".join(kept)) if repeated else result
 
@@ -222,12 +218,14 @@ class Executor:
             return False
         return self._connection.extract_statements(self._text)[0].type.name not in ("SELECT", "EXECUTE")
 
-    def _prepare_again(self) -> None:
-        """Replaces the plan of a prepared statement, which still has the rows of an earlier statement."""
+    def _prepare_again(self) -> str:
+        """Replaces the plan of a prepared statement, which still has the rows of an earlier one. Returns its text."""
         given = "".join(tokens(self._text)[1:2]).lower()
         for name, text in self._connection.sql("SELECT name, statement FROM duckdb_prepared_statements()").fetchall():
             if given.startswith(quoted(name.lower())) or keyword(given) == name.lower():
                 self._connection.execute(f"PREPARE {quoted(name)} AS {text}")
+                return str(text)
+        return ""
 
 
 def _file_changed() -> FileChangedError:

@@ -32,7 +32,7 @@ class Purpose(Enum):
 
 
 class Expression(NamedTuple):
-    """A piece of SQL that only `syntax` can read, and the name of its column, if it uses one."""
+    """A piece of SQL that only `syntax` reads, and the name of its column, if it uses one."""
 
     tree: Any
     column: Path | None = None

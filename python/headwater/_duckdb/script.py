@@ -8,8 +8,6 @@ from itertools import pairwise, takewhile
 from headwater._duckdb.query import PLACEHOLDER, RESULT_DATABASE
 from headwater._process.extras import require
 
-# Syntax that compares all columns of a table, and its pattern in tokens with spaces between them.
-COMPARISONS = {"DISTINCT *": r"\bdistinct (\S+ \. )?\*(?! exclude)", "NATURAL JOIN": r"\bnatural\b"}
 # The beginning of a token: a name in double quotes, a string, or a word.
 _NAME = re.compile(r""""((?:[^"]|"")*)"|'((?:[^']|'')*)'|(\w+)""")
 _ALL_TABLES = f"""
@@ -41,19 +39,14 @@ def words(text: str) -> list[str]:
 
 
 def names(text: str) -> set[str]:
-    """Returns the names that a statement may use, in lower case, and the `COMPARISONS` that it has.
-
-    A string can have names too, as in `query('…')`.
-    """
+    """Returns the names that a statement may use, in lower case. A string can have names too, as in `query('…')`."""
     found = set()
     for before, token in pairwise(["", *tokens(text.lower())]):
         # A name after `AS` is defined, and not used.
         if keyword(before) != "as" and (name := _NAME.match(token)):
             in_quotes, string, word = name.groups("")
             found |= {in_quotes.replace('""', '"'), word, *re.findall(r"\w+", string)}
-    code = " ".join(map(keyword, tokens(text)))
-    comparisons = {name for name, pattern in COMPARISONS.items() if re.search(pattern, code)}
-    return (found - {""}) | comparisons
+    return found - {""}
 
 
 def defined_name(statement: str) -> str | None:
@@ -64,6 +57,19 @@ def defined_name(statement: str) -> str | None:
     if {"view", "macro", "function", "prepare"}.isdisjoint(keywords[:end]):
         return None
     return min(names(parts[end - 1]), default=None)
+
+
+def defines_view(before: list[str]) -> bool:
+    """Returns whether the keywords before a query, as `split_query` returns them, create a view."""
+    return before[:1] == ["create"] and "view" in before and "table" not in before
+
+
+def sets_zone(statement: str) -> bool:
+    """Returns whether a statement chooses the time zone. `RESET` chooses that of the machine."""
+    if keyword(statement) not in ("set", "reset", "pragma"):
+        return False
+    code = " ".join(keyword(token.lstrip('"')) for token in tokens(statement))
+    return re.match(r"\w+ ((session|global|local) )?time ?zone\b", code) is not None
 
 
 def quoted(name: str) -> str:

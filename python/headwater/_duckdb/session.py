@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import tempfile
+import time
 import weakref
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -19,7 +20,7 @@ from headwater._duckdb.interruption import Interruption
 from headwater._duckdb.mistakes import explained
 from headwater._duckdb.planner import plan
 from headwater._duckdb.query import RESULT_DATABASE
-from headwater._duckdb.script import keyword, statements, without_internals, words
+from headwater._duckdb.script import keyword, sets_zone, statements, without_internals, words
 from headwater._headwater import BackupSnapshot, is_backup, pinned, topic_names
 from headwater._process.extras import require
 from headwater._process.user_warnings import warn
@@ -63,7 +64,7 @@ def sql(
     of the record that the statement names, such as `__offset` or `__timestamp`.
     `current_state('TOPIC')` has the last row of each key. A statement sees one fixed range of each topic, and reads
     only the columns, partitions, offsets, times and keys that it needs. A topic of up to 16 MB has the same types in
-    every statement, and a larger one those of the selected records and a sample. Times without a zone are UTC.
+    every statement, and a larger one those of the selected records and a sample.
 
     Args:
         query: statements in DuckDB's SQL, separated by `;`. Write names with dots or dashes in double quotes.
@@ -82,7 +83,8 @@ def sql(
             `pl()`, `df()`, `to_arrow_table()` or `write_parquet(path)`.
 
     Raises:
-        QueryError: DuckDB cannot run the query.
+        QueryError: DuckDB cannot run the query. Or it compares whole rows that have a column of the record only because
+            it is named elsewhere; or, outside UTC and before `SET TimeZone`, times with and without a zone.
         MisuseError: the format of a topic is ambiguous, or it has no current state.
         CorruptRecordError: a value is bad, see `bad_rows` of `scan`.
         MissingLibraryError: DuckDB or pyarrow is not installed.
@@ -143,6 +145,8 @@ class Session:
         # The lake that may have the table of a topic, as of the last call of `topics`.
         self._lake_of: dict[str, Lake] = {}
         self.has_read_json = False
+        # Outside UTC, a time without a zone can be local or UTC, until the user sets a zone.
+        self._needs_zone = bool(time.timezone or time.altzone)
         self.connection = _connect(self.engine, options.threads)
         self._views = Views(self.connection, tables)
         for name in tables.keys() - self._scans.keys():
@@ -211,9 +215,12 @@ class Session:
 
         query = self._views.parser(text).parse(text)
         self._views.create(text, params, topics, self._scans)
-        executor = Executor(self._views, text, params, open_view, stop.watch, expects_merges=expects_merges)
+        executor = Executor(
+            self._views, text, params, open_view, stop.watch, expects_merges=expects_merges, needs_zone=self._needs_zone
+        )
         result = executor.run(query, plan(query) if query else {})
         self.has_read_json |= executor.has_json
+        self._needs_zone = self._needs_zone and not sets_zone(text)
         return result
 
     def _open(self, names: Sequence[str], *, has_limit: bool) -> Source:

@@ -1,4 +1,4 @@
-"""Translates DuckDB's syntax tree into a `Query`. No other module knows that tree, which changes between releases.
+"""Translates DuckDB's syntax tree into a `Query`.
 
 CTEs and views become subqueries. Names are in lower case. Whatever is not listed here is not understood.
 """
@@ -26,7 +26,19 @@ from headwater._duckdb.query import (
     SetOperation,
     Star,
 )
-from headwater._duckdb.script import split_query
+from headwater._duckdb.script import defines_view, split_query
+from headwater._duckdb.tree import (
+    NOT_UNDERSTOOD,
+    arguments_of,
+    conjuncts,
+    constant_of,
+    deserialize,
+    nodes,
+    parts_of,
+    path_of,
+    query_of,
+    serialize,
+)
 
 # The CTEs that a name can mean. None is one that is defined later.
 _Scope = Mapping[str, Query | None]
@@ -72,14 +84,13 @@ class Parser:
         before, text = split_query(statement)
         try:
             query = self._parse(text)
-        except (LookupError, RecursionError, TypeError, ValueError):
+        except NOT_UNDERSTOOD:
             return None
-        is_view = before[:1] == ["create"] and "view" in before and "table" not in before
-        purpose = Purpose.DEFINE if is_view else Purpose.READ
+        purpose = Purpose.DEFINE if defines_view(before) else Purpose.READ
         return Query((Input(query),), purpose=purpose) if before else query
 
     def _parse(self, text: str) -> Query:
-        [statement] = _serialize(self._connection, text)["statements"]
+        [statement] = serialize(self._connection, text)["statements"]
         _require(self._macros.isdisjoint(_functions(statement)))
         return self._query(statement["node"], {})
 
@@ -89,7 +100,7 @@ class Parser:
         for name, cte in definitions.items():
             # In its own definition, the name of a CTE still has its earlier meaning.
             visible = {**outer, **{other: query for other, query in scope.items() if other != name}}
-            query = self._query(cte.get("query_node") or cte["query"]["node"], visible)
+            query = self._query(query_of(cte), visible)
             scope[name] = Query((Input(query),)) if cte["aliases"] else query
         if node["type"] == "SET_OPERATION_NODE":
             return self._set_operation(node, scope)
@@ -102,7 +113,7 @@ class Parser:
 
     def _set_operation(self, node: Any, scope: _Scope) -> Query:
         _require(not _subqueries(node["modifiers"]))
-        parts = tuple(self._query(part, scope) for part in node.get("children") or [node["left"], node["right"]])
+        parts = tuple(self._query(part, scope) for part in parts_of(node))
         is_union_all = node["setop_all"] and node["setop_type"] in ("UNION", "UNION_BY_NAME")
         return Query(
             (Input(SetOperation(parts, is_union_all)),),
@@ -182,8 +193,9 @@ class Parser:
 def _table_function(call: Any) -> Query | str:
     name = call["function_name"].lower()
     if name == "current_state":
-        [topic] = _arguments(call)
-        return STATE + str(_constant(topic)).lower()
+        [topic] = map(constant_of, arguments_of(call))
+        _require(topic is not None)
+        return STATE + str(topic).lower()
     _require(name in _GENERATORS or name.startswith("read_"))
     return Query(())
 
@@ -201,14 +213,17 @@ def _select(node: Any, inputs: tuple[Input, ...], subqueries: tuple[Query, ...])
     keeps_rows = not (groups or has_window or other_modifiers or _UNNESTING & _functions([items, keys]))
     # `ORDER BY ALL` looks like a star, but means the columns of the result.
     uses_unnamed = _has_unnamed([clauses, [each for each in items + keys if not _is_star(each)]])
-    star_only_passes_on = keeps_rows and len(inputs) == 1 and all(map(_path, keys))
+    star_only_passes_on = keeps_rows and len(inputs) == 1 and all(map(path_of, keys))
     # A sort key that is just an alias does not mean the column of that name.
     aliases = {(item["alias"].lower(),) for item in items}
+    clocks = CLOCKS if len(inputs) == 1 else ()
     return Query(
         inputs,
         outputs=outputs,
-        conditions=tuple(_conditions(node["where_clause"], CLOCKS if len(inputs) == 1 else ())),
-        columns=frozenset(_paths([clauses, items, [key for key in keys if _path(key) not in aliases]])),
+        conditions=tuple(
+            condition for part in conjuncts(node["where_clause"]) for condition in _conditions(part, clocks)
+        ),
+        columns=frozenset(_paths([clauses, items, [key for key in keys if path_of(key) not in aliases]])),
         free_names=_free_names(node) - {each.alias for each in inputs},
         uses_all=uses_unnamed or (any(map(_is_star, items)) and not star_only_passes_on),
         merged=_merged_columns(node),
@@ -230,7 +245,7 @@ def _merged_columns(node: Any) -> frozenset[str]:
 
 def _free_names(node: Any) -> frozenset[str]:
     parameters = _paths([each["lhs"] for each in _own(node) if each.get("class") == "LAMBDA"])
-    paths = {_path(each) for each in _own(node)} - parameters
+    paths = {path_of(each) for each in _own(node)} - parameters
     names = {path[0] for path in paths if path and len(path) == 1}
     # In `a + 1 AS a`, the name does not mean the alias.
     aliases = {item["alias"].lower() for item in node["select_list"] if (item["alias"].lower(),) not in _paths(item)}
@@ -274,11 +289,11 @@ def _descending_column(order: Any, outputs: Sequence[Output | Star]) -> Path | N
         return None
     key = order["expression"]
     if key["class"] == "CONSTANT":
-        return _column_at(_constant(key), outputs)
+        return _column_at(constant_of(key), outputs)
     # In `ORDER BY`, an output hides the column of the same name.
-    named = [output.column for output in outputs if isinstance(output, Output) and (output.name,) == _path(key)]
+    named = [output.column for output in outputs if isinstance(output, Output) and (output.name,) == path_of(key)]
     if not named:
-        return _path(key)
+        return path_of(key)
     return named[0] if len(named) == 1 else None
 
 
@@ -297,19 +312,13 @@ def _output(item: Any) -> Output | Star:
         return Star(item["relation_name"].lower() or None, frozenset(map(str.lower, item["exclude_list"])))
     if _has_unnamed(item):
         return Star(has_changes=True)
-    path = _path(item)
+    path = path_of(item)
     default_name = path[-1] if path else ""
     return Output(item["alias"].lower() or default_name, path)
 
 
 def _conditions(node: Any, clocks: Sequence[str]) -> Iterator[Condition]:
-    """Yields the parts of a `WHERE` clause that must all be true."""
-    if node is None:
-        return
-    if node["type"] == "CONJUNCTION_AND":
-        for child in node["children"]:
-            yield from _conditions(child, clocks)
-        return
+    """Yields what one part of a `WHERE` clause requires."""
     columns = {path for path in _paths(node) if path[0] not in clocks}
     if len(columns) != 1 or not _is_repeatable(node):
         yield Condition(None, Expression(node))
@@ -317,9 +326,9 @@ def _conditions(node: Any, clocks: Sequence[str]) -> Iterator[Condition]:
     [column] = columns
     condition = Condition(column, Expression(node, column))
     comparisons = [
-        condition._replace(operator=operator, values=tuple(map(Expression, values)), is_decoded=not _path(subject))
+        condition._replace(operator=operator, values=tuple(map(Expression, values)), is_decoded=not path_of(subject))
         for subject, operator, values in _comparisons(node)
-        if column in (_path(subject), _decoded(subject)) and column not in _paths(values)
+        if column in (path_of(subject), _decoded(subject)) and column not in _paths(values)
     ]
     yield from comparisons or [condition]
 
@@ -341,26 +350,15 @@ def _comparisons(node: Any) -> list[tuple[Any, str, list[Any]]]:
 
 def to_sql(connection: Any, expressions: Sequence[Expression], column: Path | None = None) -> tuple[str, set[str]]:
     """Returns the expressions with commas between them, and the names of their parameters. Renames their column."""
-    tree = _serialize(connection, "SELECT 1")
+    tree = serialize(connection, "SELECT 1")
     items = json.loads(json.dumps([each.tree for each in expressions]))
     for item, expression in zip(items, expressions, strict=True):
-        for node in _nodes(item):
-            if expression.column and _path(node) == expression.column:
+        for node in nodes(item):
+            if expression.column and path_of(node) == expression.column:
                 node["column_names"] = column
     tree["statements"][0]["node"]["select_list"] = items
-    parameters = {node["identifier"].lower() for node in _nodes(items) if node.get("class") == "PARAMETER"}
-    return _call(connection, "json_deserialize_sql", json.dumps(tree)).removeprefix("SELECT "), parameters
-
-
-def _serialize(connection: Any, text: str) -> Any:
-    return json.loads(_call(connection, "json_serialize_sql", text))
-
-
-def _call(connection: Any, function: str, text: str) -> str:
-    # A parameter would make DuckDB import pandas.
-    literal = text.replace("'", "''")
-    [(result,)] = connection.execute(f"SELECT {function}('{literal}')").fetchall()
-    return str(result)
+    parameters = {node["identifier"].lower() for node in nodes(items) if node.get("class") == "PARAMETER"}
+    return deserialize(connection, tree).removeprefix("SELECT "), parameters
 
 
 def _require(is_understood: object) -> None:
@@ -368,61 +366,33 @@ def _require(is_understood: object) -> None:
         raise ValueError("not understood")
 
 
-def _nodes(tree: Any, skipped: Sequence[str] = ()) -> Iterator[dict[str, Any]]:
-    pending = [tree]
-    while pending:
-        node = pending.pop()
-        if isinstance(node, list):
-            pending += node
-        elif isinstance(node, dict):
-            pending += (child for name, child in node.items() if name not in skipped)
-            yield node
-
-
 def _own(tree: Any) -> Iterator[dict[str, Any]]:
     """Yields the nodes of a tree without those of the queries inside it."""
-    return _nodes(tree, ("subquery", "query", "cte_map"))
+    return nodes(tree, ("subquery", "query", "cte_map"))
 
 
 def _subqueries(tree: Any) -> list[Any]:
     return [node for node in _own(tree) if node.get("class") == "SUBQUERY"]
 
 
-def _path(node: Any) -> Path | None:
-    """Returns the parts of a name such as `t.a.b`; None for other expressions."""
-    return tuple(map(str.lower, node["column_names"])) if node.get("class") == "COLUMN_REF" else None
-
-
 def _paths(tree: Any) -> set[Path]:
     """Returns all names that may mean a column or a whole row, also those in `a.lower()`, `t.*` and `USING (a)`."""
     found = set()
-    for node in _nodes(tree):
+    for node in nodes(tree):
         receiver = [node.get("catalog"), node.get("schema")] if node.get("schema") not in (None, "", "main") else []
         names = [*receiver, node.get("relation_name"), *node.get("using_columns", ()), *node.get("exclude_list", ())]
-        found |= {_path(node), *((name.lower(),) for name in names if name)}
+        found |= {path_of(node), *((name.lower(),) for name in names if name)}
     return {path for path in found if path}
 
 
 def _functions(tree: Any) -> set[str]:
-    return {node["function_name"].lower() for node in _nodes(tree) if "function_name" in node}
-
-
-def _arguments(call: Any) -> list[Any]:
-    return [each["expression"] for each in call["arguments"]] if "arguments" in call else list(call["children"])
-
-
-def _constant(node: Any) -> object:
-    """Returns the value of an integer or a string."""
-    if "literal" not in node:
-        return node["value"].get("value")
-    text = node["literal"]["text"]
-    return int(text) if node["literal"]["kind"] == "INTEGER" else text
+    return {node["function_name"].lower() for node in nodes(tree) if "function_name" in node}
 
 
 def _decoded(node: Any) -> Path | None:
     """Returns the column in `decode(column)`."""
-    arguments = _arguments(node) if node.get("function_name") == "decode" else []
-    return _path(arguments[0]) if len(arguments) == 1 else None
+    arguments = arguments_of(node) if node.get("function_name") == "decode" else []
+    return path_of(arguments[0]) if len(arguments) == 1 else None
 
 
 def _is_star(node: Any) -> bool:
@@ -437,8 +407,8 @@ def _has_unnamed(tree: Any) -> bool:
 
 def _is_repeatable(tree: Any) -> bool:
     """Returns whether an expression has the same value outside of its query."""
-    kinds = {node.get("class") for node in _nodes(tree)}
-    has_receiver = any(node.get("schema") not in (None, "", "main") for node in _nodes(tree))
+    kinds = {node.get("class") for node in nodes(tree)}
+    has_receiver = any(node.get("schema") not in (None, "", "main") for node in nodes(tree))
     return not (
         has_receiver or kinds & {"SUBQUERY", "STAR", "POSITIONAL_REFERENCE", "COLLATE"} or VOLATILE & _functions(tree)
     )

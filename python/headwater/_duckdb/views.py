@@ -41,6 +41,12 @@ class View(NamedTuple):
         return f"rows of ({self.name})"
 
 
+class Macro(NamedTuple):
+    parameters: list[str]
+    # The query of a table macro, or one that selects the expression of another macro.
+    query: str
+
+
 class Views:
     """Creates the views for each statement of a connection. `frames` are the names of the user's DataFrames."""
 
@@ -62,17 +68,26 @@ class Views:
 
     def parser(self, statement: str) -> Parser:
         """Returns a parser for a statement, which knows the views and macros of the user."""
-        views: dict[str, str] = {}
-        for name, text in self._look_up("SELECT lower(view_name), sql FROM duckdb_views() WHERE NOT internal"):
-            # The parser cannot tell which of two schemas a name means.
-            views[name] = "" if name in views else text
-        macros = []
-        if {"macro", "function", "attach"}.intersection(words(self._definitions.lower())):
-            macros = self._look_up("SELECT lower(function_name) FROM duckdb_functions() WHERE NOT internal")
-        own = {name: text for name, text in views.items() if name not in self._frames}
         # Only a limit needs to know the scalar functions, and listing them is slow.
         has_limit = "limit" in (self._definitions + statement).lower()
-        return Parser(self.connection, own, {name for (name,) in macros} - {"current_state"}, finds_scalars=has_limit)
+        return Parser(self.connection, self.user_views(), set(self.user_macros()), finds_scalars=has_limit)
+
+    def user_views(self) -> dict[str, str]:
+        """Returns the `CREATE` statement of each view of the user. It is empty if two schemas have that name."""
+        views: dict[str, str] = {}
+        for name, text in self._look_up("SELECT lower(view_name), sql FROM duckdb_views() WHERE NOT internal"):
+            views[name] = "" if name in views else text
+        ours = self._frames | {view.name.lower() for view in self.current}
+        return {name: text for name, text in views.items() if name not in ours}
+
+    def user_macros(self) -> dict[str, Macro]:
+        if {"macro", "function", "attach"}.isdisjoint(words(self._definitions.lower())):
+            return {}
+        found = self._look_up(
+            "SELECT lower(function_name), parameters, if(function_type = 'macro', 'SELECT ', '') || macro_definition "
+            "FROM duckdb_functions() WHERE NOT internal AND function_name <> 'current_state'"
+        )
+        return {name: Macro([each.lower() for each in parameters], query or "") for name, parameters, query in found}
 
     def create(self, text: str, params: Any, topics: list[str], scans: Iterable[str]) -> None:
         """Creates views for the user's `scans`, and for the `topics` that a statement may mean."""

@@ -58,7 +58,7 @@ class Restoration:
         self._consumer.assign((self._topic, partition) for partition in partitions)
         poll = partial(
             self._consumer.poll_arrow,
-            columns=["__key", "__partition", "__offset", "__fields"],
+            columns=["__key", "__partition", "__offset", "__tombstone", "__fields"],
             value_format="json",
             envelope="none",
             value_schema=pl.Schema({"note": pl.String(), **stores}),
