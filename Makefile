@@ -70,7 +70,7 @@ test-all: external-setup ## add the long tests, and those with Kafka, Spark, a b
 	@$(SUITES) $(OWN_SUITES) $(EXTERNAL_SUITES)
 
 test-slow: external-setup ## run the nightly tests: more faults, versions and platforms
-	@$(MAKE) spark-versions store-emulators platform-setup
+	@$(MAKE) spark-versions store-emulators .cache/newest-postgres.stamp platform-setup
 	@$(SUITES) $(SLOW_SUITES) $(VERSION_SUITES) $(PLATFORM_SUITES)
 
 lint: lint-quick ## check format, lints, types, licenses and documentation

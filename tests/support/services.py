@@ -107,15 +107,16 @@ class Database:
 
 
 class Postgres(Service):
-    """A server with logical replication."""
+    """A server with logical replication. `programs` is the folder of another version than the system's."""
 
     stop_signal = "SIGQUIT"
 
-    def __init__(self, *, fsync: bool = False) -> None:
+    def __init__(self, *, fsync: bool = False, programs: Path | None = None) -> None:
         super().__init__()
-        create = [program("initdb"), "-D", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "-N"]
+        initdb, postgres = (programs / name if programs else program(name) for name in ("initdb", "postgres"))
+        create = [initdb, "-D", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "-N"]
         subprocess.run(create, check=True, stdout=subprocess.DEVNULL, **self.options)
-        self.command = [program("postgres"), "-D", "data", "-h", "127.0.0.1", "-p", str(self.port), "-k", ""]
+        self.command = [str(postgres), "-D", "data", "-h", "127.0.0.1", "-p", str(self.port), "-k", ""]
         self.command += ["--wal_level=logical", "--max_replication_slots=100", f"--fsync={fsync}"]
 
     def probe(self) -> None:

@@ -114,6 +114,11 @@ $(WHEELS): .venv/%.stamp: $(SOURCES)
 	@$(STEP) "MinIO" tools/scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/minio" --override-channels --channel conda-forge minio-server=2025.01.20.14.49.07
 	@touch $@
 
+.cache/newest-postgres.stamp:
+	@tools/scripts/need micromamba
+	@$(STEP) "PostgreSQL 18" tools/scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/newest-postgres" --override-channels --channel conda-forge postgresql=18.6
+	@touch $@
+
 # Spark before 4.2 does not start on Java 25. It downloads JARs, so this JDK gets the trusted CAs of the default one.
 JAVA_HOME_DEFAULT = $(shell java -XshowSettings:properties -version 2>&1 | sed -n 's/^ *java.home = //p')
 OLD_JAVA := JAVA_HOME="$(CURDIR)/.cache/jdk-17/lib/jvm"

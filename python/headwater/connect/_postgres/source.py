@@ -123,7 +123,7 @@ class PostgresSource(DatabaseConnector, Source):
         if not self.tables or len({topic_name("", table) for table in self._tables}) < len(self._tables):
             raise ConfigError("`tables` must name at least one table, and no two that get the same topic")
         for table in self._tables:
-            _check_table(database, table)
+            _check_table(database, table, is_ours=not self.publication)
         if not self.publication:
             if _is_foreign_publication(database, slot):
                 raise ConfigError(
@@ -347,22 +347,41 @@ def _oid(database: Postgres, table: str) -> int:
     return int(oid)
 
 
-def _check_table(database: Postgres, table: str) -> None:
+def _check_table(database: Postgres, table: str, *, is_ours: bool) -> None:
+    """`is_ours` says whether the pipeline creates the publication."""
     oid = _oid(database, table)
     # Partitions do not inherit the replica identity.
     sql = f"""select nspname || '.' || relname, relreplident from pg_class c, pg_namespace n where n.oid = relnamespace
         and c.oid in (select {MARK}::oid union select relid from pg_partition_tree({MARK}::oid) where isleaf)"""
     for each, identity in database.execute(sql, oid, oid):
-        _check_identity(database, each, identity)
+        columns = _identity_columns(database, each, identity)
+        if is_ours:
+            _check_none_is_generated(database, each, columns)
     database.execute(f"select * from {quote_table(table)} limit 0")
 
 
-def _check_identity(database: Postgres, table: str, identity: str) -> None:
-    index = "indisprimary and indimmediate" if identity == "d" else "indisreplident"
-    if identity != "f" and not database.index_columns(table, index):
+def _identity_columns(database: Postgres, table: str, identity: str) -> list[str]:
+    if identity == "f":
+        return list(database.columns(table))
+    columns = database.index_columns(table, "indisprimary and indimmediate" if identity == "d" else "indisreplident")
+    if not columns:
         raise ConfigError(
             f"`{table}` has no replica identity, so PostgreSQL would reject its updates once it is published",
             hint=f"add a primary key, or run `ALTER TABLE {quote_table(table)} REPLICA IDENTITY FULL`",
+        )
+    return columns
+
+
+def _check_none_is_generated(database: Postgres, table: str, identity_columns: list[str]) -> None:
+    """PostgreSQL 18 and later require that a publication has all columns of the replica identity."""
+    sql = f"""select attname from pg_attribute where attrelid = to_regclass({MARK}) and attname = any({MARK})
+        and attgenerated <> '' and current_setting('server_version_num')::int >= 180000"""
+    if column := database.value(sql, quote_table(table), identity_columns):
+        raise ConfigError(
+            f"the replica identity of `{table}` has the generated column `{column}`, so PostgreSQL would reject its "
+            "updates once it is published",
+            hint=f"give it a primary key of other columns, and run `ALTER TABLE {quote_table(table)} "
+            "REPLICA IDENTITY DEFAULT`",
         )
 
 
