@@ -77,7 +77,7 @@ def test_a_stored_pair_of_schemas(directory: Lake) -> None:
 def test_a_database_turns_a_column_into_text(local: Lake) -> None:
     for n, code in enumerate([7, "7b"]):
         local.send([{"op": "c", "after": {"n": n, "code": code}, "source": {"ts_ms": 0}}])
-        assert local.export(envelope="debezium").bad_rows == n
+        assert local.export(envelope="debezium", bad_rows="column").bad_rows == n
     assert local.column("code") == [7, None]
 
 

@@ -9,13 +9,11 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-import duckdb
 import fastavro
 import headwater
 import pandas as pd
 import polars as pl
 import pyarrow as pa
-import pyarrow.dataset as ds
 import pyarrow.parquet as pq
 import pytest
 from headwater import lake
@@ -116,7 +114,7 @@ def test_a_fraction_among_integers_is_a_bad_row(local: Lake) -> None:
     local.export(partition_by="id")
     local.send([{"id": 1.5}])
     with pytest.warns(RuntimeWarning, match="do not fit"):
-        assert local.export().bad_rows == 1
+        assert local.export(bad_rows="column").bad_rows == 1
     assert local.column("id") == [1, None]
 
 
@@ -125,7 +123,7 @@ def test_empty_text_stays_exact_in_a_scan(local: Lake) -> None:
         warnings.simplefilter("always")
         for _ in range(2):
             local.send([{"city": ""}, {"city": None}, {"city": "Oslo"}])
-            local.export(partition_by="city", merge=True)
+            local.export(partition_by="city", merge=True, bad_rows="column")
     assert any("empty text" in str(each.message) for each in caught) == (local.format != "iceberg")
     assert local.scan()["city"].to_pylist() == ["", None, "Oslo"] * 2
 
@@ -135,21 +133,6 @@ def test_a_new_table_needs_a_valid_time(local: Lake) -> None:
     with pytest.warns(RuntimeWarning, match="not valid times"), pytest.raises(MisuseError, match="no record has a"):
         local.export(partition_by="month(date)")
     assert local.export().records == 1
-
-
-def test_the_options_that_keep_the_type_of_a_folder(directory: Lake) -> None:
-    codes = ["007", "7", None]
-    directory.send({"code": code} for code in codes)
-    directory.export(partition_by="code")
-    assert directory.scan()["code"].to_pylist() == codes
-    pattern = f"{directory.to}/*/*.parquet"
-    query = f"SELECT code FROM read_parquet('{pattern}', hive_types = {{'code': VARCHAR}}) ORDER BY n"
-    assert duckdb.sql(query).fetchall() == [(code,) for code in codes]
-    polars = pl.read_parquet(pattern, hive_partitioning=True, hive_schema={"code": pl.String})
-    assert polars.sort("n")["code"].to_list() == codes
-    partitioning = ds.partitioning(pa.schema({"code": pa.string()}), flavor="hive")
-    pandas = pd.read_parquet(directory.to, partitioning=partitioning, dtype_backend="pyarrow")
-    assert pa.array(pandas.sort_values("n")["code"]).to_pylist() == codes
 
 
 def test_names_that_cannot_be_folders_get_a_copy(local: Lake) -> None:
@@ -285,8 +268,8 @@ def test_retype_keeps_the_folders(local: Lake) -> None:
     for code in (404, "timeout"):
         local.send([{"city": "a/b", "code": code}, {"city": "Oslo", "code": 200}])
         with warnings.catch_warnings(action="ignore"):
-            local.export(partition_by="city")
-    local.export(retype=True)
+            local.export(partition_by="city", bad_rows="column")
+    local.export(retype=True, value_schema="code string, ...")
     check_readers(local, "city", ["a/b", "Oslo"] * 2)
     check_readers(local, "code", ["404", "200", "timeout", "200"])
 
@@ -295,7 +278,7 @@ def test_retype_of_the_column_of_the_folders(local: Lake) -> None:
     for code in (404, "timeout"):
         local.send([{"code": code}])
         with warnings.catch_warnings(action="ignore"):
-            local.export(partition_by="code")
+            local.export(partition_by="code", bad_rows="column")
     if local.format != "parquet":
         with pytest.raises(MisuseError, match="is partitioned by it"):
             local.export(retype=True, value_schema="code string, ...")

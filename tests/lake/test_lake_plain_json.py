@@ -41,7 +41,9 @@ MISFITS = {
 
 def test_a_table_with_the_reasons_of_bad_rows_also_has_their_records(directory: Lake) -> None:
     directory.send([{"code": 7}, {"code": "n/a"}])
-    directory.export(value_schema="n long, code long", bad_rows="column", columns=["n", "code", "__value_error"])
+    directory.export(
+        value_schema="n long, code long", bad_rows="column", columns=["n", "__value", "code", "__value_error"]
+    )
     assert b"n/a" in directory.column("__value_raw")[1]
 
 
@@ -56,7 +58,7 @@ def test_a_value_that_does_not_fit_leaves_its_column_alone(local: Lake) -> None:
     with pytest.warns(RuntimeWarning, match="do not fit the columns .* are null"):
         with_tail = local.scan()
     with pytest.warns(RuntimeWarning, match="(?s)do not fit the table's columns: 1; .*`boolean`.*retype"):
-        assert local.export().bad_rows == 1
+        assert local.export(bad_rows="column").bad_rows == 1
     with pytest.warns(RuntimeWarning, match="do not fit the columns .* are null"):
         assert local.scan() == with_tail
     assert with_tail.select(list(old))[:1] == before.select(list(old))
@@ -77,7 +79,7 @@ def test_a_stray_value_does_not_keep_a_column_from_widening(directory: Lake, com
     directory.send([{"x": 7}])
     directory.export()
     directory.send({"x": x} for x in ("n/a", 7.5, [], 8))
-    assert directory.export(commit_records=commit_records).bad_rows == 2
+    assert directory.export(commit_records=commit_records, bad_rows="column").bad_rows == 2
     assert directory.column("x") == [7, None, 7.5, None, 8]
 
 
@@ -102,7 +104,7 @@ def test_a_column_widens_without_a_loss(directory: Lake, values: list[Any], expe
     for value in values:
         directory.send([{"x": value}])
         before = directory.scan() if directory.sent > 1 else None
-        directory.export()
+        directory.export(bad_rows="column")
         assert before in (None, directory.scan())
     assert directory.column("x") == expected
 
@@ -174,12 +176,12 @@ def test_a_struct_stays_a_struct(local: Lake) -> None:
     assert pa.types.is_map(rows["new"].type)
 
 
-def test_fields_beyond_the_limit_do_not_stop_an_export(directory: Lake) -> None:
+def test_fields_beyond_the_limit_do_not_fit(directory: Lake) -> None:
     directory.send([{"a": 1}])
     directory.export()
     directory.send([{"a": 2} | {f"k{n}": n for n in range(5000)}, {"a": 3}])
     with pytest.warns(RuntimeWarning, match="do not fit the table's columns: 1;"):
-        directory.export()
+        directory.export(bad_rows="column")
     assert directory.column("a") == [1, 2, 3]
 
 
@@ -190,14 +192,14 @@ def test_keys_that_are_data_at_the_top_level(directory: Lake) -> None:
         return {f"user{n}": n for n in range(first, end)}
 
     directory.send([{"code": 404}])
-    directory.export()
+    directory.export(bad_rows="column")
     directory.send([keys(0, 1100)])
     with pytest.warns(RuntimeWarning, match="if their keys are data"):
         directory.export()
     directory.send([keys(1100, 4200), {"code": "timeout"}])
     for retype in (False, True):
         with pytest.warns(RuntimeWarning) as caught:
-            directory.export(retype=retype)
+            directory.export(retype=retype, value_schema="code string, ..." if retype else None)
         assert any("fields beyond the limit of 4,096" in str(each.message) for each in caught)
 
     directory.send([keys(5000, 5001)])
@@ -270,8 +272,8 @@ def test_a_string_that_looks_like_another_value_is_reported(directory: Lake) -> 
 def test_such_a_string_is_reported_however_it_reaches_the_table(directory: Lake, runs: list[list[Any]]) -> None:
     for values in runs:
         directory.send([{"v": value} for value in values])
-        directory.export()
-    directory.export(retype=True, merge=True)
+        directory.export(bad_rows="column")
+    directory.export(retype=True, merge=True, value_schema="v variant, ...")
     with pytest.warns(RuntimeWarning, match="this scan returns it as that"):
         directory.scan()
 
@@ -332,7 +334,7 @@ def test_random_values_in_runs_of_random_sizes(directory: Lake, seed: int) -> No
     for _ in range(8):
         values += (new := [{name: random_value(draw, 3) for name in "uvwxyz"} for _ in range(draw.randint(1, 3))])
         directory.send(new)
-        bad_rows += directory.export().bad_rows
+        bad_rows += directory.export(bad_rows="column").bad_rows
         table = directory.scan()
         for row, value in zip(table.to_pylist(), values, strict=True):
             raw = row.get("__value_raw")

@@ -28,12 +28,14 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore:no type holds", "ignore:the table stores JSON", "ignore:Iceberg scan planning"),
 ]
 
+X_AS_TEXT = "x string, ..."
+
 
 def export_in_runs(table: Lake, *runs: Iterable[dict[str, Any]], **options: Any) -> None:
     with warnings.catch_warnings(action="ignore"):
         for values in runs:
             table.send(values)
-            table.export(**options)
+            table.export(bad_rows="column", **options)
 
 
 def expire(table: Lake) -> None:
@@ -66,7 +68,8 @@ def test_the_hint_leads_to_the_types_of_a_scan(anywhere: Lake) -> None:
     before = anywhere.read().select(["__partition", "__offset", "__timestamp", "__headers"])
     expire(anywhere)
 
-    assert anywhere.export(retype=True).bad_rows == 0
+    texts = "code string, who variant, tags array<string>, p struct<a: string, ...>, ..."
+    assert anywhere.export(retype=True, value_schema=texts).bad_rows == 0
     assert fields(anywhere.scan()) == fields(expected)
     rows = anywhere.read()
     assert rows["code"].to_pylist() == ["404", None, "n/a", "404", None]
@@ -89,10 +92,10 @@ def test_random_values_equal_a_scan_afterwards(directory: Lake, seed: int) -> No
             inner = {name: value(depth - 1) for name in "a" if draw.random() < 0.9}
             inner = {name: each for name, each in inner.items() if each is not None}
             return inner if draw.random() < 0.7 else list(inner.values())
-        return draw.choice([None, 1, -7, "x", "2026-03-01"])
+        return draw.choice([None, True, False, "x"])
 
     def plain(cell: Any) -> Any:
-        """Text columns do not tell `1` from `"1"`."""
+        """Text columns do not tell `true` from `"true"`."""
         return json.dumps(cell, default=str, sort_keys=True).replace("\\", "").replace('"', "")
 
     draw = Random(seed)
@@ -172,10 +175,9 @@ def test_no_stored_value_is_lost(directory: Lake, schema: str, message: str) -> 
     assert data_files(directory) == files
 
 
-def test_a_time_that_becomes_text_is_reported(directory: Lake) -> None:
+def test_a_time_that_becomes_text_is_in_utc(directory: Lake) -> None:
     export_in_runs(directory, [{"at": "2026-03-01T12:00:00+02:00"}], [{"at": "never"}])
-    with pytest.warns(RuntimeWarning, match="`at` become text"):
-        directory.export(retype=True)
+    directory.export(retype=True, value_schema="at string, ...")
     assert directory.column("at") == ["2026-03-01T10:00:00Z", "never"]
 
 
@@ -197,7 +199,7 @@ def test_rows_that_stay_bad_keep_their_bytes(directory: Lake) -> None:
         producer.produce(directory.topic, None, key="gone")
     export_in_runs(directory, [{"x": 1}], [{"x": "a"}])
     with pytest.warns(RuntimeWarning, match="still has bad rows"):
-        directory.export(retype=True)
+        directory.export(retype=True, value_schema=X_AS_TEXT)
     rows = set(pl.read_parquet(directory.to)["x", "__value_raw"].rows())
     assert rows == {("1", None), ("a", None), (None, b"not JSON"), (None, None)}
 
@@ -221,10 +223,10 @@ def test_avro_and_keys(directory: Lake, broker: headwater.Broker) -> None:
             rows = pa.table({"n": [n], "x": [value], "bytes": [b"\xff"], "__key": [json.dumps({"id": value})]})
             producer.send_arrow(directory.topic, rows, value_format="avro")
             producer.flush()
-            directory.export(value_format="avro", key_format="json")
+            directory.export(value_format="avro", key_format="json", bad_rows="column")
     assert (directory.column("x"), directory.column("__key")) == ([1, None], [{"id": 1}, {"id": None}])
     expire(directory)
-    directory.export(value_format="avro", retype=True)
+    directory.export(value_format="avro", retype=True, value_schema=X_AS_TEXT, key_schema="struct<id: string>")
     assert (directory.column("x"), directory.column("__key")) == (["1", "a"], [{"id": "1"}, {"id": "a"}])
     assert directory.column("bytes") == [b"\xff"] * 2
 
@@ -248,13 +250,13 @@ def test_the_current_state_keeps_the_values_that_an_event_left_out(local: Lake) 
         event = {"op": op, "before": None, "after": {"n": n, **row}, "source": {"ts_ms": 1}}
         with headwater.Producer(local.target) as producer:
             producer.produce(local.topic, json.dumps(event), key=str(n))
-        export_in_runs(local, [], current_state=True, columns=["n", "x", "large"])
+        export_in_runs(local, [], current_state=True, columns=["n", "x", "large", "__value_error", "__value_raw"])
 
     export("c", 1, x=1, large="one")
     export("c", 2, x=2, large="two")
     export("u", 1, x="a", large="__debezium_unavailable_value")
     expire(local)
-    local.export(retype=True)
+    local.export(retype=True, value_schema=X_AS_TEXT)
     assert (local.column("x"), local.column("large")) == (["a", "2"], ["one", "two"])
     export("u", 2, x="b", large="new")
     assert local.column("x") == ["a", "b"]
@@ -263,7 +265,7 @@ def test_the_current_state_keeps_the_values_that_an_event_left_out(local: Lake) 
 @pytest.mark.long
 def test_another_exporter_commits_first(local: Lake) -> None:
     export_in_runs(local, [{"x": 1}], [{"x": "a"}])
-    local.export(before_commit=lambda: export_in_runs(local, [{"x": "b"}]), retype=True)
+    local.export(before_commit=lambda: export_in_runs(local, [{"x": "b"}]), retype=True, value_schema=X_AS_TEXT)
     assert local.column("x") == ["1", "a", "b"]
 
 
@@ -279,7 +281,7 @@ def test_nothing_is_rewritten_without_a_reason(local: Lake) -> None:
 def test_a_change_of_type_stops_the_streams_of_an_iceberg_table(new_lake: Callable[..., Lake]) -> None:
     table = new_lake("iceberg")
     export_in_runs(table, [{"x": 1}], [{"x": 0.5}], [{"x": "a"}])
-    export_in_runs(table, [], retype=True)
+    export_in_runs(table, [], retype=True, value_schema=X_AS_TEXT)
     operations = [snapshot.summary.operation.value for snapshot in table.iceberg().snapshots()]
     assert operations == ["append", "overwrite", "append", "append", "overwrite"]
 

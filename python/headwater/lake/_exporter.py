@@ -223,8 +223,10 @@ def export(
     `config`, `schema_registry`, `dead_letters`, `group`, `hold_retention` and `retention` must be passed each time.
     `lake.Exporter` also follows the topics.
 
-    A stored value only changes with `retype`. If a new one fits no wider type of its column, its field is null,
-    `__value_raw` has the record, and `Progress.bad_rows` counts it.
+    A stored value only changes with `retype`. If a new one fits no wider type of its column, that table stops before
+    the commit, unless you pass `dead_letters` or `bad_rows="column"`. The latter stores null, and the record in
+    `__value_raw`, as happens by default to a record that cannot be decoded. If `columns` leaves out fields, the table
+    stores no bad record, and needs `dead_letters` to continue.
 
     Args:
         topic: a name, a pattern in which `*` stands for any text, or a list of them. Patterns skip internal topics.
@@ -237,7 +239,8 @@ def export(
             in UTC, by default `day`, and adds a column such as `time_month`. The time of the record is "__timestamp".
         overwrite: replace a local Parquet export instead of continuing it. Only for one topic, like `retype`.
         retype: first give the table the types that hold all its values, or those of `value_schema`, and repair its bad
-            rows. This rewrites its files in one commit, and also works if the topic no longer has their records.
+            rows. Numbers and times only become text if `value_schema` says so, as in "code string, ...". This rewrites
+            the files in one commit, and also works if the topic no longer has their records.
         dead_letters: a topic for the records that cannot be decoded or do not fit the table's columns, which then stay
             out of the table. It gets each of them at least once, and is created if needed. Replaces `bad_rows`.
         group: a consumer group that gets the offsets after each commit, so that lag monitors show the export. The table
@@ -269,7 +272,7 @@ def export(
             would change stored values without `retype`.
         MissingLibraryError: the extra for the format is not installed.
         DataLossError: the topic lacks records, and `on_data_loss` does not accept that.
-        CorruptRecordError: a value does not match and `bad_rows` is "fail".
+        CorruptRecordError: a value does not fit its column, or is bad in another way that the table does not keep.
         StorageError: the table cannot be read or written.
     """
     exporter = Exporter(

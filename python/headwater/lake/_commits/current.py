@@ -18,7 +18,7 @@ import pyarrow.compute as pc
 from headwater._headwater import Plan, TableColumns, TableRows
 from headwater._process.user_warnings import warn
 from headwater._runtime.waits import sleep
-from headwater._sources.changes import IS_DELETED, KEEP_BAD_ROWS, KEY, Changes, mark_bad_records, row_numbers
+from headwater._sources.changes import IS_DELETED, KEY, Changes, mark_bad_records, row_numbers
 from headwater._sources.names import ACTION, IS_TOMBSTONE, SOURCE_TIME
 from headwater._sources.order import Order
 from headwater.lake._commits.kinds import NewRecords
@@ -32,9 +32,8 @@ CHANGES_BYTES_MAX = 96 << 20
 COMPARED_ROWS_MIN = 1_000_000
 
 
-def with_bad_records(rows: TableRows, records: Plan, *, keeps_bad: bool) -> TableRows:
-    """Marks the rows that cannot be applied to the table as bad, or raises an error for the first."""
-    hint = None if keeps_bad else f"name a topic for such records as `dead_letters`; {KEEP_BAD_ROWS}"
+def with_bad_records(rows: TableRows, records: Plan, hint: str | None) -> TableRows:
+    """Marks the rows that cannot be applied to the table as bad. With a `hint`, it raises an error for the first."""
     batch = pa.record_batch(rows)
     marked = mark_bad_records(batch, records, hint)
     return rows if marked is batch else TableRows(marked)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from headwater._headwater import ExportPlan, Inference, Migration, Retyping, TableColumns, TableRows
@@ -12,7 +12,7 @@ from headwater.lake._commits.kinds import kind_of
 from headwater.lake._errors import warn
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import SLOW_SECONDS
-from headwater.lake._tables.columns import check_chosen_json, with_time_types
+from headwater.lake._tables.columns import becoming_text, check_chosen_json, with_time_types
 from headwater.lake._tables.data_files import inexact_columns
 from headwater.lake._tables.table import Table
 
@@ -70,26 +70,29 @@ def _read(feed: Feed, table: Table, state: State, ends: dict[int, int]) -> tuple
 
 
 def plan_retyping(
-    feed: Feed, table: Table, state: State, ends: dict[int, int], bad_rows: Iterator[TableRows]
+    feed: Feed, table: Table, state: State, ends: dict[int, int], bad_rows: Callable[[], Iterator[TableRows]]
 ) -> tuple[State, Retyping]:
     """Returns the state whose types hold a table's rows, its `bad_rows`, and its next records up to `ends`, and the
-    conversion to these types.
+    conversion to these types. Numbers and times only become text if that type is chosen.
     """
     kind = kind_of(state)
-    # These columns are not retyped, and only widen as in any export. With another type, a source of folders might no
-    # longer suit a folder, and a fixed column would round its numbers.
-    kept = [*state.partitioning.sources, *state.schema.fixed_columns]
-    if kind.has_keys:
-        # A converted key, such as "1.5" from `1.50`, might differ from the key of its next change.
-        kept.append(state.record.key)
-    records = feed.next_records(state, ends, bad_rows="column", on_data_loss="warn")
-    records = records.for_table(state.schema.inference, state.fields, kept, state.fixed_fields)
-    with waiting("the inference of the columns, which reads all bad rows", after=6 * SLOW_SECONDS):
-        records = kind.with_ordering_columns(records.with_bad_rows(bad_rows))
-        after = state.with_schema(inference=_inference_after(state, records))
-    retyping = records.retyping(state.fields, _not_stored(state, records), kind.has_keys)
-    after = with_time_types(after.with_fields(retyping.columns), records)
-    return table.adapted(after), retyping
+
+    def plan(kept: list[str]) -> tuple[State, Retyping]:
+        """The `kept` columns only widen as in any export, unless their type is chosen."""
+        records = feed.next_records(state, ends, bad_rows="column", on_data_loss="warn")
+        records = records.for_table(state.schema.inference, state.fields, kept, state.fixed_fields)
+        with waiting("the inference of the columns, which reads all bad rows", after=6 * SLOW_SECONDS):
+            records = kind.with_ordering_columns(records.with_bad_rows(bad_rows()))
+            after = state.with_schema(inference=_inference_after(state, records))
+        retyping = records.retyping(state.fields, _not_stored(state, records), kind.has_keys)
+        if texts := [name for name in becoming_text(state.fields, retyping.columns) if name not in kept]:
+            return plan([*kept, *texts])
+        return table.adapted(with_time_types(after.with_fields(retyping.columns), records)), retyping
+
+    # With another type, a source of folders might no longer suit a folder, and a fixed column would round its numbers.
+    # A converted key, such as "1.5" from `1.50`, might differ from the key of its next change.
+    keys = [state.record.key] if kind.has_keys else []
+    return plan([*state.partitioning.sources, *state.schema.fixed_columns, *keys])
 
 
 def _compare_record_types(state: State, records: ExportPlan) -> str | None:

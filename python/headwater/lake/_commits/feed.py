@@ -18,7 +18,7 @@ from headwater.errors import MisuseError, OffsetError
 from headwater.lake._commits.kinds import CommitKind, chosen_kind, kind_of
 from headwater.lake._errors import warn
 from headwater.lake._state.partitioning import Level, Partitioning
-from headwater.lake._state.reading import Pending, Reading, Stage, check_unchanged
+from headwater.lake._state.reading import Pending, Reading, Stage, Unchosen, check_unchanged
 from headwater.lake._state.state import Flaw, Position, State
 from headwater.lake._stores.store import SLOW_SECONDS
 from headwater.lake._tables.table import Table, log, quoted
@@ -33,6 +33,7 @@ class Feed:
 
     Args:
         schemas: a cache that all plans use in place of `schema_registry`.
+        is_export: whether the records will be stored in the table.
         has_dead_letters: whether bad records go to another topic instead of the table.
         warn_of_loss: reports an accepted loss.
     """
@@ -44,6 +45,7 @@ class Feed:
         options: ReadOptions,
         *,
         schemas: SchemaCache | None = None,
+        is_export: bool = False,
         has_dead_letters: bool = False,
         warn_of_loss: Callable[[str], object] = warn_of_loss,
     ) -> None:
@@ -54,6 +56,7 @@ class Feed:
         self._cluster = cluster
         self._options = options
         self._schemas = schemas
+        self._is_export = is_export
         self.has_dead_letters = has_dead_letters
         self._warn_of_loss = warn_of_loss
         # The client settings can also name a registry.
@@ -115,10 +118,14 @@ class Feed:
             self._restart_hint = "to delete the old rows instead, export this topic with `overwrite=True`"
 
         kind = kind_of(stored) if stored else chosen_kind(options.current_state)
-        reading = self._reading(stored) if stored else self._recognized(self._given, kind, options.start, options.end)
+        if stored:
+            reading = self._reading(stored)
+        else:
+            reading = replace(self._given, bad_rows=self._given.bad_rows or Unchosen.BAD_ROWS)
+            reading = self._recognized(reading, kind, options.start, options.end)
         plan = self._plan(reading, options.start, options.end)
         reading = replace(reading, times=plan.times)
-        kind.check_options(reading, options.end)
+        kind.check_options(reading, stored.reading if stored else Reading(), options.end)
         if stored:
             if plan.offset_limits[0] is not None:
                 log.warning("ignoring the start, because the table continues from its own offsets")
@@ -252,7 +259,9 @@ class Feed:
         self.accept(losses, state)
         if any(loss.kind in ("recreated", "truncated") for loss in plan.losses):
             state = kind.after_rollback(state)
-        if (is_new and any(offsets.values())) or any(loss.kind != "compacted" for loss in losses):
+        if is_new:
+            state = state.beginning_at(offsets)
+        elif any(loss.kind != "compacted" for loss in losses):
             state = state.with_flaw(Flaw.SKIPPED_RECORDS)
 
         ends = {partition: min(end, wanted(partition).stop) for partition, end in ends_of(plan).items()}
@@ -275,7 +284,9 @@ class Feed:
             case Stage.SETTLED:
                 return reading
 
-    def next_records(self, state: State, ends: dict[int, int], bad_rows: str | None, on_data_loss: str) -> ExportPlan:
+    def next_records(
+        self, state: State, ends: dict[int, int], bad_rows: str | Unchosen | None, on_data_loss: str
+    ) -> ExportPlan:
         """Returns the records and the columns of a table, from its offsets up to `ends`."""
         reading = replace(state.reading, columns=tuple(kind_of(state).columns_to_read(state)), bad_rows=bad_rows)
         if state.schema.declared_types and reading.value_schema is None:
@@ -295,6 +306,8 @@ class Feed:
                 raise MisuseError(problem, arguments={"dead_letters": None})
             # Bad records must be marked, so that they can be sent.
             bad_rows = "column"
+        elif self._is_export and state.reading.leaves_out_fields:
+            bad_rows = "fail"
         records = self.next_records(state, ends, bad_rows, self._on_data_loss(state))
         stored = state.fields if state.reading.has_had_rows else TableColumns()
         records = records.for_table(state.schema.inference, stored, state.fields.names, state.fixed_fields)

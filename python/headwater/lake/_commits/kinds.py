@@ -72,7 +72,7 @@ class CommitKind(ABC):
     def after_rollback(self, state: State) -> State:
         """Returns the state from which a table continues after its topic was truncated or recreated."""
 
-    def check_options(self, reading: Reading, end: Position | None) -> None:
+    def check_options(self, reading: Reading, stored: Reading, end: Position | None) -> None:
         """Raises a `MisuseError` for options with which this kind could give wrong rows."""
         return
 
@@ -131,16 +131,20 @@ class KeepCurrent(CommitKind):
         return list(dict.fromkeys([*_chosen_columns(state), *needed]))
 
     def batches(self, records: ExportPlan, state: State, *, has_dead_letters: bool) -> Iterator[TableRows]:
+        from headwater._sources.changes import KEEP_BAD_ROWS
         from headwater.lake._commits.current import with_bad_records
 
-        keeps_bad = has_dead_letters or state.reading.bad_rows == "column"
+        may_store_bad = not state.reading.leaves_out_fields
+        keeps_bad = has_dead_letters or (may_store_bad and state.reading.bad_rows == "column")
+        hint = "name a topic for such records as `dead_letters`" + (f"; {KEEP_BAD_ROWS}" if may_store_bad else "")
         needs_records = has_dead_letters or VALUE_ERRORS[1] in state.fields.names
         for rows in records.batches(with_records=needs_records):
-            yield with_bad_records(rows, records, keeps_bad=keeps_bad)
+            yield with_bad_records(rows, records, None if keeps_bad else hint)
 
     def commit(self, table: Table, records: NewRecords, committing: Committing) -> Commit:
         from headwater.lake._commits.current import Upsert
 
+        _check_key_fields(records.before, records.after)
         upsert = Upsert(table, records)
         # Tombstones do not show the format.
         has_had_rows = records.before.reading.has_had_rows or upsert.has_values
@@ -148,9 +152,10 @@ class KeepCurrent(CommitKind):
             upsert.write(commit, records.outdated)
         return commit
 
-    def check_options(self, reading: Reading, end: Position | None) -> None:
+    def check_options(self, reading: Reading, stored: Reading, end: Position | None) -> None:
         require("pyarrow", "lake")
-        if reading.key_schema is not None:
+        # A table from format 3 can have one.
+        if reading.key_schema != stored.key_schema:
             raise MisuseError(
                 "an export of the current state cannot have a `key_schema`, because after a change of that schema, "
                 "records would not find the rows of their keys",
@@ -204,9 +209,24 @@ def chosen_kind(current_state: bool | None) -> CommitKind:
     return KeepCurrent() if current_state else Append()
 
 
+def _check_key_fields(before: State, after: State) -> None:
+    """Rejects a new field in the file of a `key_schema`, with which a key would no longer find its row."""
+    if after.reading.key_schema is None or not before.reading.has_had_rows:
+        return
+    added = [path for path in after.fields.types().keys() - before.fields.types().keys() if path[0] == after.record.key]
+    if added:
+        raise MisuseError(
+            f"`key_schema` adds `{'.'.join(min(added))}`, so new records would not find the rows of their keys",
+            hint="keep the names of the fields; if the producer has changed its keys, export to a new table",
+            arguments={"key_schema": None},
+        )
+
+
 def _chosen_columns(state: State) -> list[str]:
     if state.reading.columns is None:
         return _default_columns(state)
+    if state.reading.leaves_out_fields:
+        return [name for name in state.reading.columns if name not in (*VALUE_ERRORS, *KEY_ERRORS)]
     columns = list(state.reading.columns)
     # Only the raw bytes of a bad row preserve the values that do not fit.
     for error, raw in (VALUE_ERRORS, KEY_ERRORS):

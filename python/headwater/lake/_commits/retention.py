@@ -80,7 +80,8 @@ def _prune_loaded(table: Table, first_day: date | None, accepted_gap: str | None
     kept = []
     for file in table.entries():
         days = table.state.partitioning.days_of(file.folder) if first_day else None
-        if first_day and days and days.last < first_day:
+        # The folder of a file without rows shows the readers of a directory the types of the levels.
+        if first_day and days and days.last < first_day and (file.rows or table.lists_files):
             expired.append(file)
         else:
             kept.append(file)

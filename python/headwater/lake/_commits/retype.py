@@ -33,7 +33,10 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     files = sorted(table.files(), key=lambda file: (state.folder_path(file.folder), file.path))
     bad_files = [file for file in files if _has_bad_rows(table, file, state)]
     record_columns = [*KEY_ERRORS, *VALUE_ERRORS, state.record.headers]
-    records = chain.from_iterable(_read(table, file, state, record_columns) for file in bad_files)
+
+    def records() -> Iterator[TableRows]:
+        return chain.from_iterable(_read(table, file, state, record_columns) for file in bad_files)
+
     kind = kind_of(state)
     # Another exporter may have passed the ends.
     ends = {at: max(ends[at], offset) for at, offset in state.offsets.items()}
@@ -73,7 +76,7 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     log.info("changed types: %s; files rewritten: %d", listed(types) or "none", len(files))
     if Flaw.BAD_ROWS in after.flaws:
         problem = "the table still has bad rows, and `__value_error` or `__key_error` has their reasons"
-        hint = "if a value does not fit its column, repeat this with another type in `value_schema`"
+        hint = "if a value does not fit its column, repeat this with another type in `value_schema`, such as `string`"
         if kind.has_keys:
             hint += "; a row with a bad key needs a new table"
         warn_about_bad_rows(problem, after.schema.inference, hint)

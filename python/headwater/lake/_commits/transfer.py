@@ -21,6 +21,7 @@ from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
 from headwater.errors import MisuseError
 from headwater.lake._commits import decision
+from headwater.lake._commits.bad_records import check_fits, naming_choices
 from headwater.lake._commits.evolution import read_next
 from headwater.lake._commits.feed import Feed
 from headwater.lake._commits.kinds import NewRecords, kind_of
@@ -85,6 +86,7 @@ class Transfer:
             settings.cluster,
             settings.options,
             schemas=settings.schemas,
+            is_export=True,
             has_dead_letters=send_dead_letters is not None,
             warn_of_loss=warn_of_loss,
         )
@@ -281,6 +283,8 @@ class Transfer:
     def _write(self, table: Table, before: State, step: decision.Write) -> None:
         kind = kind_of(before)
         records, after = read_next(self._feed, table, before, step.ends)
+        if not self._send_dead_letters:
+            check_fits(records, after)
         check_new_columns(table.state, before, after)
         if not table.state:
             if self._settings.retention_seconds is not None:
@@ -341,7 +345,7 @@ class Transfer:
         """Yields and counts the rows for the table, and sends the dead letters."""
         batches = kind_of(state).batches(records, state, has_dead_letters=self._send_dead_letters is not None)
         while True:
-            with waiting(f"records of `{state.topic}`", after=SLOW_SECONDS):
+            with waiting(f"records of `{state.topic}`", after=SLOW_SECONDS), naming_choices(records, state):
                 rows = next(batches, None)
             if rows is None:
                 return

@@ -52,7 +52,7 @@ from headwater.lake._state.state import State
 from headwater.lake._stores.file_names import is_own_data_path, new_data_path
 from headwater.lake._stores.local import LocalStore, scratch_directory
 from headwater.lake._stores.store import SLOW_SECONDS, Store
-from headwater.lake._tables.folders import warn_of_empty_text
+from headwater.lake._tables.folders import check_empty_text
 from headwater.lake._tables.table import (
     EPOCH,
     KEPT_SECONDS,
@@ -405,7 +405,7 @@ class _DeltaTransaction(Transaction):
         self._file_schema = pa.schema([each for each in self._layout.columns if each.name not in left_out])
         self.columns = TableColumns(self._layout.columns)
         self.file_columns = TableColumns(self._file_schema)
-        self.partitioner = SharedPartitioner(table, state, _fields(self._partition_columns))
+        self.partitioner = SharedPartitioner(table, state, _fields(self._partition_columns, state))
 
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
         if removed and self._table.metadata["configuration"].get("delta.appendOnly", "").lower() == "true":
@@ -516,14 +516,15 @@ def _since_checkpoint(names: list[str], version: int | None) -> list[str]:
     return [name for name in names if name >= first]
 
 
-def _fields(partition_columns: Iterable[str]) -> list[PartitionField]:
-    return [PartitionField((name,), "identity", partial(_stored_value, name)) for name in partition_columns]
+def _fields(partition_columns: Iterable[str], state: State | None = None) -> list[PartitionField]:
+    """Only the fields that divide new rows need a `state`."""
+    return [PartitionField((name,), "identity", partial(_stored_value, state, name)) for name in partition_columns]
 
 
-def _stored_value(column: str, value: Any) -> Any:
+def _stored_value(state: State | None, column: str, value: Any) -> Any:
     """Returns the value of a partition. In the log, empty text means null."""
-    if value == "":
-        warn_of_empty_text(column)
+    if value == "" and state:
+        check_empty_text(state, column)
         return None
     return value
 

@@ -7,7 +7,8 @@
 Replacing the manifest is the commit. Only then do the files get their names, so readers never see an uncommitted
 record. Any writer completes this step before it makes the next commit, and repeating it does no harm.
 
-With `partition_by`, each level is a folder, and the files lack its column. The manifest has their exact values.
+With `partition_by`, each level is a folder, and the files lack its column. The manifest has their exact values. Other
+readers guess the type from all names, so beside folders such as `zip=01234`, there is `zip=_` with a file without rows.
 
 A table without levels has the single folder `topic=NAME`, so that a merge can exchange a whole folder atomically. In a
 decoded table, `topic` may be a field, so the folder is `record_topic=NAME`.
@@ -33,6 +34,7 @@ import shutil
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 from posixpath import basename, dirname
@@ -44,13 +46,13 @@ from headwater._process.platforms import CAN_EXCHANGE_PATHS
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.manifest import Manifest, manifest_from_text, manifest_to_text
-from headwater.lake._state.partitioning import Folder, folder_name
+from headwater.lake._state.partitioning import Folder, folder_name, free_folder_column
 from headwater.lake._state.state import State
 from headwater.lake._stores.file_names import is_own_name, new_data_path, new_name
 from headwater.lake._stores.local import LocalStore, remove_unfinished, rename, scratch_directory, sync
 from headwater.lake._stores.store import OWN_FOLDER, Store
 from headwater.lake._tables.data_files import example_folder
-from headwater.lake._tables.folders import warn_of_empty_text
+from headwater.lake._tables.folders import check_empty_text
 from headwater.lake._tables.table import DataFile, NewFile, Partitioner, Table, Transaction, log, replaced_files
 
 MANIFEST = "table.parquet"
@@ -141,6 +143,18 @@ class ParquetDirectory(Table):
 
     def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
         return _DirectoryTransaction(self, state)
+
+    def adapted(self, state: State) -> State:
+        if self.state:
+            return state
+        # DuckDB and Spark read the folders of a boolean as text. So these get a copy, and the files keep the field.
+        types = state.fields.types()
+        levels = list(state.partitioning.levels)
+        for at, level in enumerate(levels):
+            if types.get((level.source,)) == "boolean" and not level.added_column:
+                column = free_folder_column(f"{level.source}_folder", state.all_columns.names)
+                levels[at] = replace(level, added_column=column)
+        return replace(state, partitioning=replace(state.partitioning, levels=tuple(levels)))
 
     def file_columns(self, state: State) -> TableColumns:
         # pyarrow rejects a column that is both in a file and in the name of its folder.
@@ -350,7 +364,7 @@ class _DirectoryTransaction(Transaction):
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
         for at, column in enumerate(state.folder_columns):
             if any(file.folder[at] == "" for file in files):
-                warn_of_empty_text(column)
+                check_empty_text(state, column)
         self._table.replace_manifest(state, files, removed, deletes_removed=True)
 
     def remove(self, state: State, files: Sequence[DataFile]) -> None:

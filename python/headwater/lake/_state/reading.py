@@ -11,7 +11,7 @@ from typing import Any, TypeAlias
 
 from headwater._arguments.schemas import is_partial
 from headwater._clients.read_options import CHANGES, NO_FORMAT, ReadOptions
-from headwater._sources.names import DECODED, RAW, RecordColumns
+from headwater._sources.names import ALL_FIELDS, DECODED, KEY_ERRORS, OPTIONAL_COLUMNS, RAW, VALUE_ERRORS, RecordColumns
 from headwater.errors import MisuseError
 from headwater.lake._state.document import Document, JsonObject
 
@@ -20,6 +20,12 @@ class Pending(Enum):
     """Stands for an envelope that the first values will show."""
 
     ENVELOPE = "pending"
+
+
+class Unchosen(Enum):
+    """Stands for `bad_rows` in a table whose user has not set it. It only keeps the records that cannot be decoded."""
+
+    BAD_ROWS = "undecodable"
 
 
 class Stage(Enum):
@@ -81,7 +87,8 @@ class Reading:
     csv_delimiter: str | None = None
     # The URL of a registry may contain a password, so a table only stores that it needs one.
     needs_registry: bool = False
-    bad_rows: str | None = None
+    # A stored None also keeps the values that do not fit, as all tables did up to format 4.
+    bad_rows: str | Unchosen | None = None
     columns: tuple[str, ...] | None = None
     include_metadata: bool | None = None
     partitions: tuple[int, ...] | None = None
@@ -102,6 +109,7 @@ class Reading:
         stored = {name: getattr(self, name) for name in STORED_OPTIONS}
         stored["value_format"] = self.value_format or NO_FORMAT
         stored["envelope"] = self.envelope if isinstance(self.envelope, str) else "auto"
+        stored["bad_rows"] = self.bad_rows if isinstance(self.bad_rows, str) else None
         return replace(options, **{name: value for name, value in stored.items() if value is not External.SCHEMA})
 
     @property
@@ -123,6 +131,16 @@ class Reading:
     @property
     def infers_fields(self) -> bool:
         return self.is_decoded and (self.value_schema is None or is_partial(str(self.value_schema)))
+
+    @property
+    def leaves_out_fields(self) -> bool:
+        """Whether the bytes of a bad key or value would show the fields that `columns` does not select."""
+        names = {*(self.columns or ())}
+        of_key = {name for name in names if name.startswith(f"{DECODED.key}.")}
+        of_value = names - of_key - {*OPTIONAL_COLUMNS, *KEY_ERRORS}
+        has_whole_key = names & {DECODED.key, "__key_bytes", KEY_ERRORS[1]}
+        has_whole_value = not self.has_fields or names & {ALL_FIELDS, DECODED.value, VALUE_ERRORS[1]}
+        return bool((of_key and not has_whole_key) or (of_value and not has_whole_value))
 
     @property
     def names_formats(self) -> bool:
@@ -193,7 +211,7 @@ class Reading:
             "wrapped": self.wraps_values,
             "delimiter": self.csv_delimiter,
             "registry": self.needs_registry,
-            "on_bad_row": self.bad_rows,
+            "on_bad_row": self.bad_rows.value if isinstance(self.bad_rows, Unchosen) else self.bad_rows,
             "selection": self.columns,
             "metadata": self.include_metadata,
             "partitions": self.partitions,
@@ -211,6 +229,7 @@ class Reading:
         envelope_name = stored.value("envelope", str)
         if envelope_name not in envelopes:
             raise stored.invalid("envelope")
+        bad_rows = stored.optional("on_bad_row", str)
         return Reading(
             value_format=values.optional("format", str),
             value_schema=_schema_from_json(values),
@@ -220,7 +239,7 @@ class Reading:
             wraps_values=stored.value("wrapped", bool),
             csv_delimiter=stored.optional("delimiter", str),
             needs_registry=stored.value("registry", bool),
-            bad_rows=stored.optional("on_bad_row", str),
+            bad_rows=Unchosen.BAD_ROWS if bad_rows == Unchosen.BAD_ROWS.value else bad_rows,
             columns=stored.optional_array("selection", str),
             include_metadata=stored.optional("metadata", bool),
             partitions=stored.optional_array("partitions", int),

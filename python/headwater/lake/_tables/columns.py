@@ -11,13 +11,15 @@ from headwater.lake._state.state import State
 from headwater.lake._tables.folders import check_levels
 from headwater.lake._tables.table import listed
 
+_TEXT_TYPES = ("string", "variant")
+_NEITHER_NUMBER_NOR_TIME = (*_TEXT_TYPES, "boolean", "binary", "struct", "array", "map")
 _RETYPE_HINT = (
-    "if a value only needs another type, an export with `retype=True` can repair its row; a record that cannot be "
-    "decoded, such as a JSON array in a table of objects, stays bad"
+    "if a value only needs another type, an export with `retype=True` and that type in `value_schema` repairs its row; "
+    "a record that cannot be decoded, such as a JSON array in a table of objects, stays bad"
 )
 _NEW_TABLE_HINT = "the current state keeps the type of its keys, so export to a new table"
 # If the top-level keys are data, no other type helps.
-_DATA_KEYS_HINT = (
+DATA_KEYS_HINT = (
     "; fields beyond the limit of 4,096 get no column, so name the real fields in `value_schema`, and add `__value` to "
     "`columns` for the others"
 )
@@ -25,7 +27,7 @@ _DATA_KEYS_HINT = (
 
 def warn_about_bad_rows(problem: str, inference: Inference | None, hint: str = _RETYPE_HINT) -> None:
     if inference and inference.has_data_keys:
-        hint += _DATA_KEYS_HINT
+        hint += DATA_KEYS_HINT
     warn(problem, hint=hint, arguments={"value_schema": None, "columns": None})
 
 
@@ -39,6 +41,27 @@ def with_wider_numbers(old: TableColumns, new: TableColumns) -> list[str]:
     """Returns the columns in which numbers get a type that may not hold all of them."""
     changes = changed_types(old, new)
     return sorted({path[0] for path, type, _ in changes if type.startswith(("long", "double", "decimal"))})
+
+
+def becoming_text(old: TableColumns, new: TableColumns) -> list[str]:
+    """Returns the fields whose numbers or times become text or JSON. A list or a map stands for the fields in it."""
+    before = old.types()
+    after = new.types()
+
+    def new_type(path: tuple[str, ...]) -> str | None:
+        found: tuple[str, ...] = ()
+        for at, name in enumerate(path):
+            if after.get(found) in _TEXT_TYPES:
+                break
+            is_key = after.get(found) == "map" and before[path[:at]] == "struct"
+            found += ("entries", "value") if is_key else (name,)
+        return after.get(found)
+
+    def outermost(path: tuple[str, ...]) -> str:
+        return next(".".join(path[:end]) for end in range(1, len(path) + 1) if before[path[:end]] != "struct")
+
+    numbers_and_times = [path for path, type in before.items() if type not in _NEITHER_NUMBER_NOR_TIME]
+    return sorted({outermost(path) for path in numbers_and_times if new_type(path) in _TEXT_TYPES})
 
 
 def check_chosen_json(old: TableColumns, new: TableColumns) -> None:

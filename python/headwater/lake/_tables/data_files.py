@@ -19,7 +19,7 @@ from headwater.lake._state.partitioning import Folder, FolderValue
 from headwater.lake._state.state import Flaw, State
 from headwater.lake._stores.local import Scratch, scratch_directory
 from headwater.lake._tables.columns import with_wider_numbers
-from headwater.lake._tables.folders import FolderValues, check_has_times
+from headwater.lake._tables.folders import FolderValues, check_has_times, show_their_types
 from headwater.lake._tables.table import EPOCH, DataFile, NewFile, Place, Table, replaced_files
 
 FILE_BYTES_MAX = 256 << 20
@@ -184,7 +184,9 @@ class Commit:
         batches = chain.from_iterable(read_listed(self._table, file, self._columns, self._state) for file in files)
         self._write(batches, are_new=False)
         if len(self.files) == first:
-            self._finish(Place(files[0].folder, files[0].partition))
+            # The type of a level may have changed, and with it the folder for a file without rows.
+            folder = files[0].folder if self._table.lists_files else example_folder(self._state)
+            self._finish(Place(folder, files[0].partition))
         self.files[first:] = [replace(file, replaces=files) for file in self.files[first:]]
         self._rewritten += len(self.files) - first
 
@@ -199,7 +201,13 @@ class Commit:
         """Commits the files that were written."""
         if self._table.state is None:
             check_has_times(self._state, [file.folder for file in self.files if file.rows])
-        _check_replaceable(self._table, [*replaced_files(self.files), *self.removed])
+        gone = [*replaced_files(self.files), *self.removed]
+        _check_replaceable(self._table, gone)
+        if self._state.partitioning.levels and not self._table.lists_files:
+            staying = {*self._table.files()} - {*gone}
+            folders = {file.folder for file in staying} | {file.folder for file in self.files}
+            if folders and not show_their_types(self._state, folders):
+                self._finish(Place(example_folder(self._state)))
         self._transaction.commit(self.state_to_store(), self.files, self.removed)
 
     def state_to_store(self) -> State:

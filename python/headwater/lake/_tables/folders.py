@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from unicodedata import normalize
 
 from headwater.errors import MisuseError
@@ -12,11 +12,13 @@ from headwater.lake._state.partitioning import (
     NULL_FOLDER,
     VALUE_TYPES,
     Folder,
+    FolderValue,
     Level,
     folder_name,
     is_time,
     value_text,
 )
+from headwater.lake._state.reading import Unchosen
 from headwater.lake._state.state import State
 
 # The most values of one column in a table. Each commit writes a file for each of them. Periods are not counted.
@@ -24,6 +26,8 @@ VALUES_MAX = 1000
 # The limit of most file systems.
 NAME_BYTES_MAX = 255
 _SHOWN_LENGTH_MAX = 60
+# Text that begins with a letter, and that no reader takes for a boolean, a float or a date.
+_ONLY_TEXT = re.compile(r"(?!(true|false|null|nan|inf|infinity|epoch|now|today|yesterday|tomorrow)\b)[^\W\d]", re.I)
 _NEW_TABLE_HINT = "export to a new table without this column in `partition_by`"
 
 
@@ -86,12 +90,31 @@ def check_has_times(state: State, folders: Sequence[Folder]) -> None:
             )
 
 
-def warn_of_empty_text(column: str) -> None:
-    warn(
-        f"a folder cannot hold empty text, so other readers get null for it in `{column}`",
-        hint="a scan with `lake` and an Iceberg table keep the difference",
-        arguments={"lake": None},
-    )
+def check_empty_text(state: State, column: str) -> None:
+    """Raises a `MisuseError` for empty text in a folder, unless the table stores null for values that do not fit."""
+    problem = f"a folder cannot hold empty text, so other readers get null for it in `{column}`"
+    if state.reading.bad_rows in (Unchosen.BAD_ROWS, "fail"):
+        raise MisuseError(
+            problem,
+            hint='`bad_rows="column"` accepts this; a new table with `format="iceberg"` keeps the difference',
+            arguments={"bad_rows": "column", "format": "iceberg"},
+        )
+    warn(problem, hint="a scan with `lake` and an Iceberg table keep the difference", arguments={"lake": None})
+
+
+def show_their_types(state: State, folders: Collection[Folder]) -> bool:
+    """Returns whether readers that guess the type of each level from the names of these folders get it right.
+
+    A single value that can only be text keeps the others from being read as numbers, times or booleans.
+    """
+
+    def shows_type(level: Level, value: FolderValue) -> bool:
+        if isinstance(value, str) and not level.unit:
+            return bool(_ONLY_TEXT.match(value))
+        return value is not None
+
+    levels = enumerate(state.partitioning.levels)
+    return all(any(shows_type(level, folder[at]) for folder in folders) for at, level in levels)
 
 
 class FolderValues:

@@ -193,7 +193,7 @@ fn writer<W: Write + Send>(
     properties: WriterPropertiesBuilder,
 ) -> Result<ArrowWriter<W>, ParquetError> {
     // Polars follows the Arrow schema in the footer, and has no operations for Arrow's JSON type.
-    ArrowWriter::try_new(out, columns.with_plain_types().0, Some(properties.build()))
+    ArrowWriter::try_new(out, columns.with_plain_types().with_pandas_types().0, Some(properties.build()))
 }
 
 /// Returns the number of Parquet columns of a field.

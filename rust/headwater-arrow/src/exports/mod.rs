@@ -16,6 +16,7 @@ mod file;
 mod folders;
 mod footer;
 mod migration;
+mod pandas;
 mod read;
 mod retyping;
 mod split;

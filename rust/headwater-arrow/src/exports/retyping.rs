@@ -109,7 +109,7 @@ impl Retyping {
     pub fn rows(&self, rows: &RecordBatch, warnings: &mut Vec<String>) -> Result<RecordBatch, ExportError> {
         let format = self.projection.typed(Part::Value).map(|typed| typed.decoding.value.format);
         let has_base64 = matches!(format, Some(Format::Json | Format::JsonSchema | Format::Csv));
-        let mut conversion = Conversion { has_base64, warnings };
+        let conversion = Conversion { has_base64 };
         let stored = with_durations(rows)?;
         let converted = conversion.fields(stored.as_struct(), self.projection.schema().fields(), "")?;
         let converted = self.with_columns(&converted.into(), warnings)?;
@@ -269,19 +269,13 @@ fn item(field: &Field) -> &Field {
 }
 
 /// Converts the values that [`TableColumns::convert`] rejects, and leaves the others to it.
-struct Conversion<'a> {
+struct Conversion {
     /// Whether bytes are base64 in the records. Otherwise text is converted to its UTF-8 bytes.
     has_base64: bool,
-    warnings: &'a mut Vec<String>,
 }
 
-impl Conversion<'_> {
-    fn fields(
-        &mut self,
-        array: &StructArray,
-        new: &Fields,
-        parent: &str,
-    ) -> Result<StructArray, ExportError> {
+impl Conversion {
+    fn fields(&self, array: &StructArray, new: &Fields, parent: &str) -> Result<StructArray, ExportError> {
         let mut fields = Vec::new();
         let mut columns = Vec::new();
         for (from, column) in array.fields().iter().zip(array.columns()) {
@@ -294,7 +288,7 @@ impl Conversion<'_> {
     }
 
     fn values(
-        &mut self,
+        &self,
         array: &ArrayRef,
         from: &Field,
         to: &Field,
@@ -337,7 +331,7 @@ impl Conversion<'_> {
     }
 
     fn through_json(
-        &mut self,
+        &self,
         array: &ArrayRef,
         from: &Field,
         to: &Field,
@@ -358,15 +352,6 @@ impl Conversion<'_> {
                 let value = format!("the stored value {:.100}", String::from_utf8_lossy(text));
                 return Err(ExportError::Unconvertible { column: path.to_owned(), to: name_of(to), value });
             }
-        }
-        let has_several_text_forms = |kind: &DataType| {
-            matches!(kind, DataType::Timestamp(..)) || kind.is_numeric() && !kind.is_integer()
-        };
-        if *item(to).data_type() == DataType::Utf8 && contains(from, &has_several_text_forms) {
-            self.warnings.push(format!(
-                "the stored times and fractions of `{path}` become text such as `2026-01-02T03:04:05Z` or `7.0`, \
-                 which their records may have spelled differently"
-            ));
         }
         let converted = target.column.finish()?.remove(0);
         if !fits_microseconds(&converted)? {

@@ -24,18 +24,21 @@ use crate::values::TableFlags;
 /// in `headwater sql`, and `--value-format bytes` leaves the values as they are. DuckDB, Polars, pandas and Spark read
 /// the directory.
 ///
+/// A value that does not fit its column stops that table before the commit. For an export that runs unattended, choose
+/// `--bad-rows column` or `--dead-letters`.
+///
 /// Iceberg and Delta need the wheel's extra `iceberg` or `delta`. An export with `--current-state` is experimental.
 #[derive(Debug, Args, Serialize)]
 #[command(after_help = examples!(
     "headwater export flights --to flights",
-    "headwater export 'shop.*' --to lake --follow --hold-retention",
+    "headwater export 'shop.*' --to lake --follow --hold-retention --bad-rows column",
     "headwater export flights --to july --start 2013-07-01 --end 2013-08-01",
     "headwater export flights --to flights --value-schema 'carrier string, delay long'",
-    "headwater export flights --to flights --retype",
+    "headwater export flights --to flights --retype --value-schema 'gate string, ...'",
     "headwater export flights --to flights --data ./data --overwrite",
-    "headwater export flights --to lake/flights --follow --partition-by __timestamp",
+    "headwater export flights --to lake/flights --partition-by __timestamp",
     "headwater export flights --to lake/flights --partition-by 'origin,month(time)'",
-    "headwater export shop.public.orders --to lake/orders --follow --current-state --format delta",
+    "headwater export shop.public.orders --to lake/orders --current-state --format delta",
     "headwater export flights --to s3://lake/flights --format iceberg --merge",
 ))]
 pub(crate) struct Export {
@@ -61,7 +64,8 @@ pub(crate) struct Export {
     /// Replace an existing local Parquet export instead of continuing it
     #[arg(long, help_heading = "Target table")]
     overwrite: bool,
-    /// First give the table the types that hold all its values, or those of `--value-schema`, and repair its bad rows
+    /// First give the table the types that hold all its values, and repair its bad rows. Numbers and times only become
+    /// text if `--value-schema` says so
     #[arg(long, conflicts_with = "overwrite", help_heading = "Target table")]
     retype: bool,
     /// Keep the table up to date until Ctrl-C
@@ -88,7 +92,7 @@ pub(crate) struct Export {
     /// Without `--group`, the group is named after `--to`
     #[arg(long, help_heading = "Commits and maintenance")]
     hold_retention: bool,
-    /// Send the records that cannot be decoded to this topic, instead of the table
+    /// Send the records that cannot be decoded or do not fit to this topic, instead of the table
     #[arg(long, value_name = "TOPIC", help_heading = "Typed values")]
     dead_letters: Option<String>,
     /// zstd compression level

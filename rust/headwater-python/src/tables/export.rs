@@ -93,6 +93,11 @@ impl TableColumns {
         Self(exports::TableColumns(self.0.0.as_ref().clone().with_metadata(metadata).into()))
     }
 
+    #[pyo3(signature = (folders=None))]
+    fn pandas_types(&self, folders: Option<&TableColumns>) -> String {
+        self.0.pandas_types(&folders.map(|columns| columns.0.0.fields().clone()).unwrap_or_default())
+    }
+
     fn with_plain_types(&self) -> Self {
         Self(self.0.with_plain_types())
     }
@@ -174,6 +179,11 @@ impl TableRows {
     #[getter]
     fn nbytes(&self) -> usize {
         self.0.get_array_memory_size()
+    }
+
+    #[getter]
+    fn columns(&self) -> TableColumns {
+        TableColumns(exports::TableColumns(self.0.schema()))
     }
 
     fn count_bad(&self) -> usize {

@@ -1,0 +1,81 @@
+"""Stops an export before it commits a bad record that the user has not accepted, and names the choices."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from headwater._headwater import ExportPlan, TableColumns
+from headwater._runtime.waits import waiting
+from headwater.errors import CorruptRecordError
+from headwater.lake._commits.feed import ERROR_COLUMNS
+from headwater.lake._state.reading import Unchosen
+from headwater.lake._state.state import State
+from headwater.lake._stores.store import SLOW_SECONDS
+from headwater.lake._tables.columns import DATA_KEYS_HINT
+
+# How the reason of a bad row begins if its record was decoded. See `types/problems.rs` in `headwater-arrow`.
+_FIELD_PROBLEM = "field `"
+# What precedes the value in such a reason.
+_BEFORE_VALUE = ", got "
+_ARGUMENTS = {"bad_rows": "column", **dict.fromkeys(["dead_letters", "value_schema", "key_schema", "columns"])}
+
+
+def check_fits(records: ExportPlan, state: State) -> None:
+    """Raises a `CorruptRecordError` if a value does not fit its column, and the table only keeps undecodable ones."""
+    reading = state.reading
+    if reading.bad_rows is not Unchosen.BAD_ROWS:
+        return
+    # Inference does not look at the fields with chosen types.
+    has_chosen_types = reading.value_schema or reading.key_schema or state.schema.declared_types
+    may_have_misfits = has_chosen_types or (records.inference and records.inference.misfits)
+    # Without these columns, the decoder itself stops at a bad record.
+    if not (may_have_misfits and {*ERROR_COLUMNS} & {*TableColumns(records).names}):
+        return
+    with waiting(f"records of `{state.topic}`", after=SLOW_SECONDS):
+        for rows in records.batches(with_records=True):
+            for partition, offset, *_, reason in rows.split_bad()[1]:
+                if reason.startswith(_FIELD_PROBLEM):
+                    problem = f"{state.topic}-{partition}: the record at offset {offset} does not fit the table"
+                    raise _error(f"{problem}: {reason}", records, state)
+
+
+@contextmanager
+def naming_choices(records: ExportPlan, state: State) -> Iterator[None]:
+    """Adds the choices of an export to the error with which the decoder stops at a bad record."""
+    try:
+        yield
+    except CorruptRecordError as error:
+        # A damaged batch names no argument, and the current state has its own choices.
+        if not error.arguments or "current_state" in error.arguments:
+            raise
+        if "bad_rows" in error.arguments:
+            raise _error(error.message, records, state) from None
+        # All records seem to be bad, so the decoder suggests another format or schema.
+        own = _error(error.message, records, state)
+        hint = f"{error.hint}; otherwise, {own.hint}"
+        raise CorruptRecordError(own.message, error.code, hint=hint, arguments=error.arguments | _ARGUMENTS) from None
+
+
+def _error(problem: str, records: ExportPlan, state: State) -> CorruptRecordError:
+    misfits = records.inference.misfits if records.inference else []
+    schema = "`value_schema`"
+    if any(name.startswith(state.record.key) for name in misfits):
+        schema = "`key_schema`"
+    elif misfits and state.reading.value_schema is None and all(name.isidentifier() for name in misfits):
+        schema = f'`value_schema="{"".join(f"{name} string, " for name in misfits)}..."`'
+    keep = '`bad_rows="column"` stores null, and keeps the record in `__value_raw`'
+    if state.reading.leaves_out_fields:
+        # The value may be an object with other fields.
+        problem = problem.partition(_BEFORE_VALUE)[0]
+        keep = (
+            '`bad_rows="column"` needs `__value_raw` or `__key_raw` in `columns`, which store the fields that you have '
+            "left out"
+        )
+    hint = (
+        f"one export with `retype=True` changes the types, and {schema} lets numbers or times become text; "
+        f"`dead_letters` sends such records to a topic; {keep}"
+    )
+    if records.inference and records.inference.has_data_keys:
+        hint += DATA_KEYS_HINT
+    return CorruptRecordError(problem, hint=hint, arguments=_ARGUMENTS)
