@@ -17,12 +17,11 @@ from concurrent.futures import ThreadPoolExecutor
 import headwater
 
 ORDERS = 100
-GROUP = {"group": "billing", "auto_offset_reset": "earliest"}
 processed = {}
 
 
 def work(name: str) -> None:
-    with headwater.Consumer(broker, "orders", **GROUP) as consumer:
+    with headwater.Consumer(broker, "orders", group="billing") as consumer:
         while len(processed) < ORDERS:
             for record in consumer.poll(max_records=5, timeout=0.1):
                 processed[record.value] = name
@@ -45,5 +44,5 @@ with headwater.Broker(config={"group.initial.rebalance.delay.ms": 500}) as broke
 
     with headwater.Producer(broker) as producer:
         producer.produce("orders", str(ORDERS))
-    with headwater.Consumer(broker, "orders", **GROUP) as consumer:
+    with headwater.Consumer(broker, "orders", group="billing") as consumer:
         print("the next worker starts with order", next(consumer).value.decode())

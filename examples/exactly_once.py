@@ -15,11 +15,7 @@ import headwater
 
 def write_invoices(broker: headwater.Broker, *, fail: bool) -> None:
     consumer = headwater.Consumer(
-        broker,
-        "orders",
-        group="billing",
-        auto_offset_reset="earliest",
-        enable_auto_commit=False,
+        broker, "orders", group="billing", enable_auto_commit=False
     )
     # A new producer with the same id replaces the one that failed.
     producer = headwater.Producer(broker, transactional_id="billing-1")
@@ -47,10 +43,8 @@ with headwater.Broker() as broker:
         print("the first run failed:", error)
     write_invoices(broker, fail=False)
 
-    # `read_committed` hides the records of transactions that were aborted.
-    with headwater.Consumer(
-        broker, "invoices", isolation_level="read_committed"
-    ) as consumer:
+    # A consumer skips the records of transactions that were aborted.
+    with headwater.Consumer(broker, "invoices") as consumer:
         print(
             "invoices:", [record.value.decode() for record in consumer.poll(timeout=10)]
         )

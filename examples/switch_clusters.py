@@ -10,9 +10,7 @@ import headwater
 
 
 def read_one(name: str, broker: headwater.Broker) -> None:
-    with headwater.Consumer(
-        broker, "orders", group_id="billing", auto_offset_reset="earliest"
-    ) as consumer:
+    with headwater.Consumer(broker, "orders", group_id="billing") as consumer:
         [record] = consumer.poll(timeout=60, max_records=1)
         print(f"{name}: offset {record.offset}, {record.value.decode()}")
 

@@ -184,7 +184,7 @@ def console_consumer() -> None:
     literal = {key: value.replace("\\", "\\\\").replace("%", "%%") for key, value in formatter.items()}
     fields = [field for name, field in FIELDS.items() if formatter[f"print.{name}"].lower() == "true"]
 
-    # `headwater consume` has options for these settings, and does not take them from a file.
+    # `headwater consume` has other defaults for these settings, and takes no group from a file.
     of_file = consumer_settings(given.command_config) if given.command_config else []
     settings = dict(of_file + given.command_property)
     own = ("group.id", "auto.offset.reset", "isolation.level")
@@ -202,8 +202,7 @@ def console_consumer() -> None:
             if seconds is not None and time.monotonic() - began > seconds:
                 return
             time.sleep(0.5)
-    if isolation := given.isolation_level or isolation:
-        given.command_property.append(("isolation.level", isolation))
+    given.command_property.append(("isolation.level", given.isolation_level or isolation or "read_uncommitted"))
     words = options(
         start=given.offset or reset or "latest",
         group=given.group or group,

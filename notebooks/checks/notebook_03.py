@@ -41,7 +41,7 @@ def exercise_2(lag, february):
 
 def exercise_3(archived, admin, february, january):
     check("it is a number", isinstance(archived, int), "len(...) counts the records of a list")
-    check("something was counted", archived > 0, 'loop over consumer.until_idle(), with auto_offset_reset="earliest"')
+    check("something was counted", archived > 0, "loop over consumer.until_idle()")
     check(
         "everything was counted, once",
         archived == len(january) + len(february),

@@ -59,9 +59,10 @@ def test_paused_partitions_and_transactions_do_not_keep_it_running(broker: headw
             producer.produce(topic, "3", partition=0)
         producer.begin_transaction()
         producer.send(topic, "4", partition=1).result(60)
-        with headwater.Consumer(broker, topic, isolation_level="read_committed") as consumer:
+        with headwater.Consumer(broker, topic) as consumer:
             consumer.pause([(topic, 2)])
-            assert read(consumer) == [0, 1, 3]
+            with pytest.warns(RuntimeWarning, match=f"still open: {topic}-1 at offset 1 of 2$"):
+                assert read(consumer) == [0, 1, 3]
         producer.abort_transaction()
 
 
@@ -115,12 +116,6 @@ def test_a_member_without_partitions_ends(broker: headwater.Broker, fresh: Any) 
         numbers = pool.submit(read, second)
         assert (read(first), numbers.result()) == ([], [])
         assert len(first.assignment() + second.assignment()) == 1
-
-
-def test_a_new_group_that_skips_records_warns(broker: headwater.Broker, topic: str) -> None:
-    fill(broker, topic, range(3))
-    with headwater.Consumer(broker, topic, group=topic) as consumer, pytest.warns(RuntimeWarning, match="skips 3"):
-        assert read(consumer) == []
 
 
 @pytest.mark.filterwarnings("ignore:no records yet")

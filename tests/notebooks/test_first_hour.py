@@ -100,24 +100,6 @@ def test_a_long_wait_warns_once(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_a_new_group_says_what_it_skips(broker: Any, topic: str) -> None:
-    with headwater.Producer(broker) as producer:
-        producer.produce_many(topic, ["x"] * 5)
-
-    def poll(group: str, **settings: Any) -> Callable[[], object]:
-        return lambda: headwater.Consumer(broker, topic, group=group, **settings).poll(timeout=9)
-
-    found = first_warnings(
-        {
-            "new": poll("new"),
-            "on purpose": poll("latest", auto_offset_reset="latest"),
-        }
-    )
-    assert found.pop("on purpose") == "returned []"
-    assert all("starts at the end, and skips 5 earlier records\nhint: " in text for text in found.values()), found
-
-
-@pytest.mark.long
 def test_a_forgotten_consumer_is_named(broker: Any, topic: str) -> None:
     with headwater.Producer(broker) as producer:
         producer.produce_many(topic, ["x"] * 5)

@@ -8,8 +8,7 @@ from support import server
 
 def test_a_group_commits_past_aborted_records_at_the_end(broker: headwater.Broker, topic: str) -> None:
     def consume() -> bytes:
-        options = ["--group", topic, "-X", "isolation.level=read_committed"]
-        return server.headwater("consume", topic, "--bootstrap", broker.bootstrap_servers, *options).stdout
+        return server.headwater("consume", topic, "--bootstrap", broker.bootstrap_servers, "--group", topic).stdout
 
     with headwater.Producer(broker) as producer:
         producer.produce(topic, "kept", partition=0)

@@ -71,7 +71,7 @@ def test_a_block_is_committed_as_a_whole(target: Target, topic: str, committed: 
         with producer.transaction():
             pass
     until(lambda: committed() == [f"{number}.{partition}" for number in range(6) for partition in range(3)])
-    with headwater.Consumer(target, topic) as everything:
+    with headwater.Consumer(target, topic, isolation_level="read_uncommitted") as everything:
         values: set[bytes] = set()
         while b"sent" not in values:
             values |= {record.value for record in everything.poll(timeout=60)}

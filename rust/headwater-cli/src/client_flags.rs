@@ -239,16 +239,23 @@ impl ClientFlags {
         Ok(ProducerConfig::from_pairs(self.settings(&PRODUCE_TIMEOUTS, &ProducerConfig::keys(), options))?)
     }
 
-    /// Takes only the settings of connections from the file. Its `group.id` would move the offsets of an application.
     pub(crate) fn consumer_config(&self, options: &[(&str, &str)]) -> Result<ConsumerConfig, Failure> {
-        Ok(ConsumerConfig::from_pairs(self.settings(&OPERATION_TIMEOUT, &AdminConfig::keys(), options))?)
+        Ok(ConsumerConfig::from_pairs(self.reader_settings(ConsumerConfig::keys(), options))?)
     }
 
     pub(crate) fn share_consumer_config(
         &self,
         options: &[(&str, &str)],
     ) -> Result<ShareConsumerConfig, Failure> {
-        Ok(ShareConsumerConfig::from_pairs(self.settings(&OPERATION_TIMEOUT, &AdminConfig::keys(), options))?)
+        Ok(ShareConsumerConfig::from_pairs(self.reader_settings(ShareConsumerConfig::keys(), options))?)
+    }
+
+    /// Takes from the file the settings of connections, and those among `keys` that select records. Its `group.id` would
+    /// move the offsets of an application.
+    fn reader_settings(&self, mut keys: Vec<ConfigKey>, options: &[(&str, &str)]) -> Vec<(String, String)> {
+        keys.retain(|key| matches!(key.name, "auto.offset.reset" | "isolation.level"));
+        keys.extend(AdminConfig::keys());
+        self.settings(&OPERATION_TIMEOUT, &keys, options)
     }
 
     /// Fails within seconds if no server responds. The operations themselves would retry for much longer.

@@ -64,4 +64,4 @@ pub use producer::{
     RecordMetadata, ReportedRecord, TopicHandle,
 };
 pub use share::{Acknowledgement, RecordLock, ShareConsumer, ShareRecord};
-pub use wording::counted;
+pub use wording::{counted, held_back_warning, listed};

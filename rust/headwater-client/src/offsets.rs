@@ -27,6 +27,7 @@ use crate::config::IsolationLevel;
 use crate::error::ClientError;
 use crate::leaders::{self, Outcomes};
 use crate::net::Lane;
+use crate::wording::held_back_warning;
 
 /// Requests the offset after the last visible record.
 pub(crate) const LATEST: i64 = -1;
@@ -97,6 +98,30 @@ pub(crate) async fn list(
 ) -> Result<Outcomes<Option<OffsetAndTimestamp>>, ClientError> {
     let ask = |leader, requested| list_at_leader(client, leader, requested, isolation);
     leaders::ask_each(client, specs, timeout, "finding an offset of", ask).await
+}
+
+/// Returns a warning if an open transaction hides records of these partitions from a reader with this isolation level.
+pub(crate) async fn held_back(
+    client: &Client,
+    partitions: &[TopicPartition],
+    isolation: IsolationLevel,
+    timeout: Duration,
+) -> Result<Option<String>, ClientError> {
+    if isolation == IsolationLevel::ReadUncommitted {
+        return Ok(None);
+    }
+    let specs = BTreeMap::from_iter(partitions.iter().map(|name| (name.clone(), LATEST)));
+    // In this order, a record that is written in between does not look like an open transaction.
+    let ends = list(client, &specs, IsolationLevel::ReadUncommitted, timeout).await?;
+    let mut stable_ends = list(client, &specs, isolation, timeout).await?;
+    let mut hidden = Vec::new();
+    for (name, end) in ends {
+        let stable = stable_ends.remove(&name).transpose()?.flatten();
+        if let Some((stable, end)) = stable.zip(end?).filter(|(stable, end)| stable.offset < end.offset) {
+            hidden.push((name, stable.offset..end.offset));
+        }
+    }
+    Ok(held_back_warning(&hidden))
 }
 
 async fn list_at_leader(

@@ -1,7 +1,6 @@
 //! Warnings that only arise while records are decoded, and the search for misspelled fields in a chosen schema.
 
 use std::collections::{HashMap, HashSet};
-use std::fmt;
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
@@ -9,6 +8,7 @@ use arrow_array::{Array, ArrayRef};
 use arrow_schema::{DataType, Fields};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+pub(crate) use headwater_client::listed;
 use headwater_env::sync::Mutex;
 
 use super::shape::FieldShapes;
@@ -20,8 +20,6 @@ const WARNINGS_MAX: usize = 32;
 const NEW_FIELDS_MAX: usize = 100;
 /// Longer paths of new fields are cut.
 const PATH_BYTES_MAX: usize = 300;
-/// The maximum number of items that one message names.
-const LISTED_MAX: usize = 4;
 /// A decimal of 38 digits has 16 bytes, which are this many characters in base64.
 const DECIMAL_CHARS_MAX: usize = 24;
 /// How many JSON records are searched for a field that has no values.
@@ -177,15 +175,6 @@ impl Warnings {
             self.add(format!("{part}_schema has the field `{path}`, but the records so far do not; {hint}"));
         }
     }
-}
-
-/// Joins the first few items, and counts the others.
-pub(crate) fn listed(items: &[impl fmt::Display], between: &str) -> String {
-    let mut shown: Vec<String> = items.iter().take(LISTED_MAX).map(ToString::to_string).collect();
-    if items.len() > LISTED_MAX {
-        shown.push(format!("and {} more", items.len() - LISTED_MAX));
-    }
-    shown.join(between)
 }
 
 /// Returns the fields whose text looks like Debezium's decimals: the digits as an integer, in base64.

@@ -20,7 +20,7 @@ pub enum AutoOffsetReset {
     ByDuration(i64),
 }
 
-/// Which transactional records are returned. The default is that of tables and REST, not that of consumers.
+/// Which transactional records are returned.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum IsolationLevel {
@@ -179,8 +179,8 @@ settings! {
         "max.poll.interval.ms" max_poll_interval_ms: u64 = 300_000, TIMEOUT;
         /// Maximum number of records per poll.
         "max.poll.records" max_poll_records: usize = 500, COUNT;
-        /// Where to start without a usable committed offset. Unset means latest with a group and earliest without one.
-        "auto.offset.reset" auto_offset_reset: Option<AutoOffsetReset> = None, RESET_IF_SET;
+        /// Where to start without a usable committed offset.
+        "auto.offset.reset" auto_offset_reset: AutoOffsetReset = AutoOffsetReset::Earliest, RESET;
         /// Whether positions are committed in the background. Unset means yes with a group.
         "enable.auto.commit" enable_auto_commit: Option<bool> = None, FLAG_IF_SET;
         /// Milliseconds between background commits.
@@ -198,7 +198,7 @@ settings! {
         /// Whether a full queue also stops the partitions that have nothing in it. A paused partition can then block the others.
         "headwater.queued.bytes.strict" headwater_queued_bytes_strict: bool = false, FLAG;
         /// Which transactional records are returned.
-        "isolation.level" isolation_level: IsolationLevel = IsolationLevel::ReadUncommitted, ISOLATION;
+        "isolation.level" isolation_level: IsolationLevel = IsolationLevel::ReadCommitted, ISOLATION;
         /// Whether the checksum of every batch is verified.
         "check.crcs" check_crcs: bool = true, FLAG;
         /// Whether reading a missing topic may create it, if the broker allows it.
@@ -212,21 +212,7 @@ settings! {
     }
 }
 
-const RESET_IF_SET: Value<Option<AutoOffsetReset>> = Value {
-    expects: RESET.expects,
-    parse: |text| (RESET.parse)(text).map(Some),
-    show: |reset| reset.as_ref().map(RESET.show).unwrap_or_default(),
-};
-
 impl ConsumerConfig {
-    /// Returns the effective reset policy.
-    pub fn offset_reset(&self) -> AutoOffsetReset {
-        self.auto_offset_reset.unwrap_or(match self.group_id {
-            Some(_) => AutoOffsetReset::Latest,
-            None => AutoOffsetReset::Earliest,
-        })
-    }
-
     /// Returns whether positions are committed in the background.
     pub fn auto_commit(&self) -> bool {
         self.group_id.is_some() && self.enable_auto_commit.unwrap_or(true)
@@ -330,10 +316,9 @@ mod tests {
     #[test]
     fn defaults_depend_on_the_group() {
         let standalone = ConsumerConfig::default();
-        assert_eq!(standalone.offset_reset(), AutoOffsetReset::Earliest);
         assert!(!standalone.auto_commit());
         let member = ConsumerConfig::from_pairs([("group.id", "g")]).unwrap();
-        assert_eq!(member.offset_reset(), AutoOffsetReset::Latest);
+        assert_eq!(member.auto_offset_reset, AutoOffsetReset::Earliest);
         assert!(member.auto_commit());
     }
 

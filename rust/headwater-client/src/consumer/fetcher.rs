@@ -210,7 +210,7 @@ impl Fetcher {
         let mut specs = BTreeMap::new();
         let mut listed = Versions::new();
         let mut without_offset = Vec::new();
-        let policy = self.shared.config.offset_reset();
+        let policy = self.shared.config.auto_offset_reset;
         let now_ms = self.shared.client.env().wall_ms();
         for (name, partition) in &mut state.partitions {
             if partition.resolving || matches!(partition.position, Position::At(_)) {

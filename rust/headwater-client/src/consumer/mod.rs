@@ -269,12 +269,6 @@ impl Consumer {
         }
     }
 
-    /// Returns the partitions that have started at `auto.offset.reset`, because the group had no offset for them.
-    pub fn partitions_without_offset(&self) -> Vec<TopicPartition> {
-        let state = self.shared().state();
-        state.without_offset.iter().filter(|name| state.partitions.contains_key(name)).cloned().collect()
-    }
-
     /// Returns the subscribed or assigned topics that do not exist according to the latest metadata.
     pub fn missing_topics(&self) -> Vec<Arc<str>> {
         let image = self.client().metadata();
@@ -307,7 +301,7 @@ impl Consumer {
         let queued = state.queued_bytes();
         let taken = state.take(limits, only, checksums);
         // Data without visible records, such as aborted transactions, frees space as well.
-        if state.queued_bytes() < queued {
+        if state.queued_bytes() < queued || matches!(taken, Ok(Some(Polled { loss: Some(_), .. }))) {
             shared.wake_fetcher.notify_one();
         }
         taken
@@ -399,7 +393,7 @@ impl Consumer {
                 return Some(Err(error.clone()));
             }
             let mut state = self.shared().state();
-            if let Some(error) = state.take_denial() {
+            if let Some(error) = state.take_position_error(partition) {
                 return Some(Err(error));
             }
             let is_assigned = state.partitions.contains_key(partition);

@@ -6,6 +6,7 @@
 //! ```
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -58,6 +59,11 @@ pub(super) struct PartitionState {
     pub(super) fetch_epoch: Option<i32>,
     /// Batches that begin at or after this offset are not fetched.
     pub(super) fetch_end: Option<i64>,
+    /// The position that the leader did not have, while the oldest record is looked up.
+    pub(super) out_of_range: Option<i64>,
+    /// The offsets from the position to the oldest record. Only a poll skips them, so that no commit hides the loss
+    /// before it is reported.
+    pub(super) deleted: Option<Range<i64>>,
     pub(super) paused: bool,
     /// Being revoked: polls return no more records, because the next owner would return them again.
     pub(super) revoking: bool,
@@ -93,6 +99,8 @@ impl PartitionState {
             fetch_offset,
             fetch_epoch: None,
             fetch_end: None,
+            out_of_range: None,
+            deleted: None,
             paused: false,
             revoking: false,
             assignment_epoch: None,
@@ -121,6 +129,8 @@ impl PartitionState {
         }
         self.fetch_epoch = None;
         self.fetch_end = None;
+        self.out_of_range = None;
+        self.deleted = None;
         self.answers.clear();
         self.queued_bytes = 0;
         self.resolving = false;
@@ -184,6 +194,7 @@ impl PartitionState {
     pub(super) fn is_fetchable(&self) -> bool {
         self.should_fetch()
             && self.offset().is_some()
+            && self.deleted.is_none()
             && self.fetch_end.is_none_or(|end| self.fetch_offset < end)
     }
 

@@ -26,7 +26,7 @@ impl PollLimits {
     }
 }
 
-/// The result of one poll: events or records, never both.
+/// The result of one poll: records, events or a loss, never two of them.
 #[derive(Debug, Default)]
 pub struct Polled {
     /// Records; a partition may appear more than once, in order.
@@ -34,12 +34,14 @@ pub struct Polled {
     /// Changes of the assignment, oldest first. The rebalance continues when they are handled; the next poll, or
     /// [`acknowledge`](super::Consumer::acknowledge), confirms this for all of them.
     pub events: Vec<RebalanceEvent>,
+    /// Tells the user how many records were deleted unread. Their partitions continue at the oldest record.
+    pub loss: Option<String>,
 }
 
 impl Polled {
-    /// Returns whether there are neither records nor events.
+    /// Returns whether the poll has found nothing.
     pub fn is_empty(&self) -> bool {
-        self.partitions.is_empty() && self.events.is_empty()
+        self.partitions.is_empty() && self.events.is_empty() && self.loss.is_none()
     }
 }
 

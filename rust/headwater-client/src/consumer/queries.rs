@@ -72,6 +72,13 @@ impl Consumer {
         self.ends(partitions, offsets::LATEST, IsolationLevel::ReadUncommitted).await
     }
 
+    /// Returns a warning if an open transaction hides records of these partitions from this consumer.
+    #[boxed]
+    pub async fn held_back(&self, partitions: &[TopicPartition]) -> Result<Option<String>, ClientError> {
+        self.open()?;
+        offsets::held_back(self.client(), partitions, self.config().isolation_level, self.limit()).await
+    }
+
     async fn ends(
         &self,
         partitions: &[TopicPartition],

@@ -120,7 +120,7 @@ impl Shared {
     /// task both call this, because each of them may be the first to use the old positions.
     pub(super) fn restart_recreated(&self) {
         let mut state = self.state();
-        state.restart_recreated(&self.client.metadata(), self.config.offset_reset());
+        state.restart_recreated(&self.client.metadata(), self.config.auto_offset_reset);
     }
 
     /// Commits the positions of the assigned partitions. Without `all`, only records of earlier polls count.

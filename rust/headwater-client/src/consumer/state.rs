@@ -18,6 +18,7 @@ use crate::config::AutoOffsetReset;
 use crate::error::ClientError;
 use crate::metadata::ClusterMetadata;
 use crate::offsets::{self, Committer, OffsetAndMetadata, TopicIds};
+use crate::wording::{counted, listed};
 
 /// Maximum number of errors queued for the polling thread; further ones are dropped.
 const ERRORS_MAX: usize = 16;
@@ -95,8 +96,8 @@ pub(super) struct State {
     /// Whether a commit has shown that the group has moved on, so that the next heartbeat must not wait for its time.
     pub(super) is_heartbeat_due: bool,
     pub(super) partitions: BTreeMap<TopicPartition, PartitionState>,
-    /// Assigned partitions in which the group had no committed offset.
-    pub(super) without_offset: BTreeSet<TopicPartition>,
+    /// Whether a partition may have [`PartitionState::deleted`].
+    pub(super) has_deleted: bool,
     events: VecDeque<RebalanceEvent>,
     /// Notified when the queued events are handled; one sender per event in `events`.
     acknowledge: Vec<oneshot::Sender<()>>,
@@ -322,9 +323,15 @@ impl State {
         }
     }
 
-    /// Removes and returns a queued error about a refused connection or a permission.
-    pub(super) fn take_denial(&mut self) -> Option<ClientError> {
-        let index = self.errors.iter().position(ClientError::is_denial)?;
+    /// Removes and returns a queued error about why a partition gets no position: a refused connection, a permission,
+    /// or the reset policy `none`.
+    pub(super) fn take_position_error(&mut self, name: &TopicPartition) -> Option<ClientError> {
+        let index = self.errors.iter().position(|error| match error {
+            ClientError::NoOffset { topic, partition } => {
+                *topic == name.topic && *partition == name.partition
+            }
+            error => error.is_denial(),
+        })?;
         self.errors.remove(index)
     }
 
@@ -453,8 +460,8 @@ impl State {
         if self.polling > 0 { None } else { Some(self.last_poll? + interval) }
     }
 
-    /// Takes what is available: events, an error, or records (of all partitions, or of `only` one). `Ok(None)` if there
-    /// is nothing.
+    /// Takes what is available: events, an error, a loss, or records (of all partitions, or of `only` one). `Ok(None)`
+    /// if there is nothing.
     pub(super) fn take(
         &mut self,
         limits: PollLimits,
@@ -462,16 +469,36 @@ impl State {
         checksums: Checksums,
     ) -> Result<Option<Polled>, ClientError> {
         if !self.events.is_empty() {
-            return Ok(Some(Polled { partitions: Vec::new(), events: self.take_events() }));
+            return Ok(Some(Polled { events: self.take_events(), ..Polled::default() }));
         }
         if let Some(error) = self.errors.pop_front() {
             return Err(error);
+        }
+        if std::mem::take(&mut self.has_deleted)
+            && let Some(loss) = self.skip_deleted()
+        {
+            return Ok(Some(Polled { loss: Some(loss), ..Polled::default() }));
         }
         let partitions = match only {
             Some(name) => self.take_records_of(name, limits, checksums)?,
             None => self.take_records(limits, checksums)?,
         };
-        Ok((!partitions.is_empty()).then_some(Polled { partitions, events: Vec::new() }))
+        Ok((!partitions.is_empty()).then_some(Polled { partitions, ..Polled::default() }))
+    }
+
+    /// Moves the partitions whose next records were deleted to their oldest record, and describes the loss.
+    fn skip_deleted(&mut self) -> Option<String> {
+        let mut count = 0_i64;
+        let mut places = Vec::new();
+        for (name, partition) in &mut self.partitions {
+            let Some(deleted) = partition.deleted.take() else { continue };
+            partition.found(OffsetAndEpoch { offset: deleted.end, leader_epoch: None });
+            count = count.saturating_add(deleted.end.saturating_sub(deleted.start));
+            places.push(format!("{name} continues at offset {} instead of {}", deleted.end, deleted.start));
+        }
+        let verb = if count == 1 { "was" } else { "were" };
+        (count > 0)
+            .then(|| format!("{} {verb} deleted unread: {}", counted(count, "record"), listed(&places, ", ")))
     }
 
     fn take_records_of(

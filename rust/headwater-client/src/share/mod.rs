@@ -178,6 +178,20 @@ impl ShareConsumer {
         self.shared.state.lock().is_drained
     }
 
+    /// Returns a warning if an open transaction hides records of the subscribed topics from the group.
+    #[boxed]
+    pub async fn held_back(&self) -> Result<Option<String>, ClientError> {
+        let Some(isolation) = self.shared.state.lock().setup.isolation else { return Ok(None) };
+        let image = self.client().metadata();
+        let mut partitions = Vec::new();
+        for name in self.subscription() {
+            let found = image.topic(&name).into_iter().flat_map(|topic| &topic.partitions);
+            partitions.extend(found.map(|one| TopicPartition::new(Arc::clone(&name), one.partition)));
+        }
+        let timeout = Duration::from_millis(self.config().default_api_timeout_ms);
+        crate::offsets::held_back(self.client(), &partitions, isolation, timeout).await
+    }
+
     /// Returns the sentences that the user should see, and forgets them.
     pub fn take_warnings(&self) -> Vec<Explanation> {
         std::mem::take(&mut self.shared.state.lock().warnings).into_iter().collect()

@@ -1,5 +1,5 @@
-//! Gives a new group the configs of a safe queue. With Kafka's defaults, it would skip the waiting records, use up all
-//! deliveries of a record within milliseconds, and then drop it.
+//! Gives a new group the configs of a safe queue. With Kafka's defaults, it would skip the waiting records, deliver
+//! aborted ones, use up all deliveries of a record within milliseconds, and then drop it.
 //!
 //! A config that is already set stays, and so do the defaults of a group that another client has started.
 
@@ -14,11 +14,12 @@ use headwater_protocol::messages::share_fetch::Retries;
 use super::{Shared, session};
 use crate::admin::{Admin, ConfigChange, ConfigResource, Configs, DEAD_LETTER_TOPIC, GroupType, NewTopic};
 use crate::client::Destination;
-use crate::config::{AdminConfig, AutoOffsetReset};
+use crate::config::{AdminConfig, AutoOffsetReset, IsolationLevel};
 use crate::error::ClientError;
 use crate::net::Lane;
 
 const START: &str = "share.auto.offset.reset";
+const ISOLATION: &str = "share.isolation.level";
 const DELIVERY_LIMIT: &str = "share.delivery.count.limit";
 const BACKOFF: &str = "headwater.retry.backoff.ms";
 const COPY_RECORD: &str = "errors.deadletterqueue.copy.record.enable";
@@ -49,6 +50,8 @@ pub(super) struct Setup {
     is_new: bool,
     /// Whether the brokers keep last deliveries from broken workers, as Headwater does for a group with a back-off.
     pub(super) saves_last_deliveries: bool,
+    /// The isolation level of the group when this consumer joined, if the user may read it.
+    pub(super) isolation: Option<IsolationLevel>,
 }
 
 impl Setup {
@@ -163,6 +166,7 @@ async fn configure(
     let resource = &ConfigResource::Group(group.to_owned());
     let configs = Configs::read(admin, Destination::Any, resource).await?;
     setup.delivery_limit = configs.value(DELIVERY_LIMIT).and_then(|limit| limit.parse().ok());
+    setup.isolation = configs.value(ISOLATION).and_then(|level| level.parse().ok());
     setup.lacks_backoff = !configs.is_set(BACKOFF);
     if configs.is_set(DEAD_LETTER_TOPIC) {
         setup.lacks_dead_letters = None;
@@ -182,6 +186,7 @@ async fn configure(
     if let Some(start) = start {
         changes.push((START, start.clone()));
     }
+    changes.push((ISOLATION, IsolationLevel::ReadCommitted.name().into()));
     changes.push((BACKOFF, BACKOFF_FIRST.as_millis().to_string()));
     let lacks_dead_letters = match configs.find(DEAD_LETTER_TOPIC) {
         None => Some("Apache Kafka supports that since 4.4".to_owned()),
@@ -204,6 +209,9 @@ async fn configure(
         alter(admin, resource, &changes, false).await?;
     }
     *start = None;
+    if changes.iter().any(|(name, _)| *name == ISOLATION) {
+        setup.isolation = Some(IsolationLevel::ReadCommitted);
+    }
     setup.lacks_backoff = configs.find(BACKOFF).is_none();
     setup.lacks_dead_letters = lacks_dead_letters;
     awaited.extend(changes.iter().map(|(name, _)| *name));

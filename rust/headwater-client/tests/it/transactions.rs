@@ -33,7 +33,7 @@ async fn send(producer: &Producer, topic: &str, partition: i32, values: std::ops
 
 /// Reads all committed values and checks that there are exactly `count`.
 async fn committed(server: &Server, topic: &str, count: usize) -> Vec<i64> {
-    let consumer = server.consumer(&[("isolation.level", "read_committed")]);
+    let consumer = server.consumer(&[]);
     consumer.assign_topics(&[topic]).unwrap();
     let mut values: Vec<i64> =
         read(&consumer, count, ALL).await.into_iter().map(|(_, value)| value).collect();

@@ -14,6 +14,7 @@ use pyo3::prelude::*;
 use super::Consumer;
 use super::record::Record;
 use crate::call::now;
+use crate::warnings::warn;
 
 /// How often a waiting loop looks for changes of its membership and its positions.
 const STEP: Duration = Duration::from_millis(100);
@@ -38,7 +39,10 @@ impl Consumer {
                 }
                 let is_at_end = self.style.wait_for_records(py, is_at_end(&self.inner)).await?;
                 if is_at_end && progress() == last_progress {
-                    self.warning.explain_empty_start(py, &self.style, &self.inner).await?;
+                    match self.style.wait(py, self.inner.held_back(&unpaused(&self.inner))).await? {
+                        Some(warning) => warn(py, &warning)?,
+                        None => self.warning.explain_empty_start(py, &self.style, &self.inner).await?,
+                    }
                     return Ok(None);
                 }
             }
@@ -51,7 +55,7 @@ impl Consumer {
 /// Asks the cluster whether the consumer has all its partitions, and has read those that are not paused to their end.
 async fn is_at_end(consumer: &headwater_client::Consumer) -> Result<bool, ClientError> {
     let mut unassigned = subscribed_partitions(consumer).await?;
-    let mut own = consumer.assignment();
+    let own = consumer.assignment();
     let assigned = match &consumer.config().group_id {
         Some(group) if consumer.is_assigned_by_group() => settled_assignment(consumer, group, &own).await?,
         _ => Some(own.clone()),
@@ -64,10 +68,13 @@ async fn is_at_end(consumer: &headwater_client::Consumer) -> Result<bool, Client
     if !unassigned.is_empty() {
         return Ok(false);
     }
-    let paused = BTreeSet::from_iter(consumer.paused());
-    own.retain(|partition| !paused.contains(partition));
-    let ends = consumer.end_offsets(&own).await?;
+    let ends = consumer.end_offsets(&unpaused(consumer)).await?;
     Ok(ends.iter().all(|(partition, end)| consumer.known_position(partition) >= Some(*end)))
+}
+
+fn unpaused(consumer: &headwater_client::Consumer) -> Vec<TopicPartition> {
+    let paused = BTreeSet::from_iter(consumer.paused());
+    consumer.assignment().into_iter().filter(|partition| !paused.contains(partition)).collect()
 }
 
 /// Returns the partitions of the subscribed topics. Fails if one of these topics does not exist.

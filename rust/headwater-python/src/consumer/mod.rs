@@ -145,11 +145,7 @@ impl Consumer {
             given.of_file.push(("group.id".to_owned(), group));
         }
         // A misspelled name must not create a topic.
-        let mut defaults = vec![("allow.auto.create.topics", "false")];
-        if !given.pairs().any(|(name, _)| matches!(name, "group.id" | "group_id")) {
-            defaults.extend([("auto.offset.reset", "earliest"), ("enable.auto.commit", "false")]);
-        }
-        let settings = given.parse(py, &defaults)?;
+        let settings = given.parse(py, &[("allow.auto.create.topics", "false")])?;
         let inner = headwater_client::Consumer::new(env()?, cluster::bootstrap(cluster)?, settings)
             .map_err(|error| error.into_py_err(py))?;
         warn(py, inner.client().warnings())?;

@@ -23,6 +23,8 @@ use super::{Consumer, RECORDS_MAX};
 use crate::call::now;
 use crate::convert::duration::Timeout;
 use crate::errors::{IntoPyErr, misuse};
+use crate::outage::is_users_thread;
+use crate::warnings::warn_as_own;
 
 /// Maximum bytes of batches that one poll decodes.
 const BYTES_MAX: usize = 64 << 20;
@@ -111,11 +113,16 @@ impl Consumer {
         self.notify_listener(py).await?;
         let mut polled = self.inner.try_poll(limits).map_err(|error| error.into_py_err(py))?;
         loop {
-            let Polled { partitions, events } = polled;
+            let Polled { partitions, events, loss } = polled;
             if !partitions.is_empty() {
                 self.warning.end();
                 self.ahead.set_polled(&partitions);
                 return Ok(partitions);
+            }
+            if let Some(loss) = loss
+                && is_users_thread(py)?
+            {
+                warn_as_own(py, "DataLossWarning", &loss)?;
             }
             self.state().events.extend(events);
             self.notify_listener(py).await?;

@@ -1,13 +1,12 @@
-//! Warns once per outage when polls return no records because no broker is reachable or a topic does not exist, and
-//! once if a new group has skipped the records that its user probably expects.
+//! Warns once per outage when polls return no records because no broker is reachable or a topic does not exist. In a
+//! notebook, it also notes why a member of a group starts without records.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use headwater_client::{Client, ClientError, Consumer};
+use headwater_client::{AutoOffsetReset, Client, ClientError, Consumer};
 use headwater_env::sync::Mutex;
 use headwater_error::Explain;
-use headwater_record::TopicPartition;
 use pyo3::exceptions::PyException;
 use pyo3::prelude::*;
 
@@ -174,28 +173,23 @@ impl PollWarning {
                 &format!("no records: the other members of the group {group:?} have all its partitions"),
             );
         }
+        if consumer.config().auto_offset_reset != AutoOffsetReset::Earliest {
+            return Ok(());
+        }
         let quickly = consumer.within(TOPICS_TIMEOUT);
         let firsts = async { Ok::<_, PyErr>(quickly.beginning_offsets(&assigned).await.unwrap_or_default()) };
         let firsts = style.wait(py, firsts).await?;
-        let earlier = |partitions: &[TopicPartition]| -> i64 {
-            partitions.iter().filter_map(|name| Some(positions.get(name)?.offset - firsts.get(name)?)).sum()
-        };
-        match (earlier(&consumer.partitions_without_offset()), earlier(&assigned)) {
-            (skipped @ 1.., _) if consumer.config().auto_offset_reset.is_none() => {
-                let problem = format!(
-                    "no records yet: the new group {group:?} starts at the end, and skips {skipped} earlier records"
-                );
-                let hint = "call seek_to_beginning() to read them; a new group with auto_offset_reset=\"earliest\" starts with them, and with \"latest\" it waits without this warning";
-                warn(py, &problem.with_hint(hint).to_lines())
-            }
-            (0, read @ 1..) => note(
-                py,
-                &format!(
-                    "no new records: the group {group:?} continues after {read} earlier ones; seek_to_beginning() reads them again"
-                ),
-            ),
-            _ => Ok(()),
+        let read: i64 =
+            assigned.iter().filter_map(|name| Some(positions.get(name)?.offset - firsts.get(name)?)).sum();
+        if read <= 0 {
+            return Ok(());
         }
+        note(
+            py,
+            &format!(
+                "no new records: the group {group:?} continues after {read} earlier ones; seek_to_beginning() reads them again"
+            ),
+        )
     }
 }
 

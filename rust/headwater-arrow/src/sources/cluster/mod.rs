@@ -60,7 +60,7 @@ impl ClusterSources {
     pub fn consumer(env: Env, bootstrap: Bootstrap, config: ConsumerConfig) -> Result<Consumer, ClientError> {
         let config = ConsumerConfig {
             // Any other policy would silently skip records that retention deletes during the scan.
-            auto_offset_reset: Some(AutoOffsetReset::None),
+            auto_offset_reset: AutoOffsetReset::None,
             enable_auto_commit: Some(false),
             ..config
         };

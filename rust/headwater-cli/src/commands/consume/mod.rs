@@ -17,7 +17,7 @@ use headwater_arrow::sources::ClusterSources;
 use headwater_arrow::{
     BadRows, Extent, Interruption, LossKind, OnDataLoss, ScanBound, ScanError, ScanPlan, SourceError,
 };
-use headwater_client::{ClientConfig, Consumer, ConsumerConfig};
+use headwater_client::{AutoOffsetReset, ClientConfig, Consumer, ConsumerConfig};
 use headwater_record::TopicPartition;
 use poll_loop::Reading;
 use tokio::runtime::Handle;
@@ -50,8 +50,8 @@ const EXAMPLES: &str = examples!(
 /// Without `--group` it reads all partitions and commits no offsets. With `--group` it shares the partitions with the
 /// other members, starts at the committed offsets, and commits offsets after their records have been printed.
 ///
-/// Like Kafka's console consumer, it also prints the records of open and aborted transactions, unless you pass
-/// `-X isolation.level=read_committed`.
+/// It leaves out the records of open and aborted transactions, unless `-X` or the file of `-F` sets
+/// `isolation.level=read_uncommitted`.
 ///
 /// With `--share-group` it takes records from a queue, and accepts them after they have been printed. Without
 /// `--follow` it then exits when no record has been available for a second.
@@ -68,15 +68,9 @@ pub(crate) struct Consume {
     topic: String,
     /// Where to start: `earliest`, `latest`, an offset, `-COUNT` before the end, offsets by partition (`0:17,1:4`), a
     /// date and time, or `@MILLISECONDS`; with `--group`, only `earliest` or `latest`, for partitions without a
-    /// committed offset
-    #[arg(
-        long,
-        value_name = "WHERE",
-        default_value = "earliest",
-        allow_negative_numbers = true,
-        help_heading = "Records to read"
-    )]
-    start: ScanBound,
+    /// committed offset [default: `auto.offset.reset` from `-X` or `-F`, or earliest]
+    #[arg(long, value_name = "WHERE", allow_negative_numbers = true, help_heading = "Records to read")]
+    start: Option<ScanBound>,
     /// Where to stop (exclusive), in the forms of `--start`
     #[arg(long, value_name = "WHERE", default_value = "latest", allow_negative_numbers = true, conflicts_with_all = ["follow", "group"], help_heading = "Records to read")]
     end: ScanBound,
@@ -137,14 +131,20 @@ impl Consume {
         if let Some(group) = &self.share_group {
             return Box::pin(self.run_in_share_group(session, group)).await;
         }
-        let consumer = Consumer::new(session.env.clone(), self.client.servers()?, self.config()?)?;
+        let (config, start) = self.config_and_start(session)?;
+        let consumer = Consumer::new(session.env.clone(), self.client.servers()?, config)?;
         session.unless_interrupted(self.client.check_reachable(session, consumer.client())).await?;
-        unless_overdue(session, self.read_and_close(session, &consumer)).await
+        unless_overdue(session, self.read_and_close(session, &consumer, start)).await
     }
 
-    async fn read_and_close(&self, session: &Session, consumer: &Consumer) -> Result<(), Failure> {
+    async fn read_and_close(
+        &self,
+        session: &Session,
+        consumer: &Consumer,
+        start: ScanBound,
+    ) -> Result<(), Failure> {
         let mut output = Output::stdout(&session.env);
-        let outcome = self.read(session, consumer, &mut output).await;
+        let outcome = self.read(session, consumer, start, &mut output).await;
         let written = output.close().await;
         let closed = match &self.group {
             Some(_) => consumer.close(SHUTDOWN_TIMEOUT).await.map_err(Failure::from),
@@ -153,15 +153,21 @@ impl Consume {
         outcome.and(written).and(closed)
     }
 
-    /// Returns `--start` as the reset policy of the group that `option` names.
-    fn group_start(&self, option: &str) -> Result<&'static str, Failure> {
-        if self.start != ScanBound::EARLIEST && self.start != ScanBound::LATEST {
-            return Err(Failure::usage(format!(
-                "with `{option}`, `--start` can only be `earliest` or `latest`"
-            ))
-            .hint(format!("without `{option}`, `--start` accepts any offset or time")));
+    /// Returns the settings of the group that `option` names, with `--start` as its reset policy.
+    fn group_settings<'a>(&self, option: &str, group: &'a str) -> Result<Vec<(&'a str, &'a str)>, Failure> {
+        let mut settings = vec![("group.id", group)];
+        match &self.start {
+            None => {}
+            Some(start) if *start == ScanBound::EARLIEST => settings.push(("auto.offset.reset", "earliest")),
+            Some(start) if *start == ScanBound::LATEST => settings.push(("auto.offset.reset", "latest")),
+            Some(_) => {
+                return Err(Failure::usage(format!(
+                    "with `{option}`, `--start` can only be `earliest` or `latest`"
+                ))
+                .hint(format!("without `{option}`, `--start` accepts any offset or time")));
+            }
         }
-        Ok(if self.start == ScanBound::LATEST { "latest" } else { "earliest" })
+        Ok(settings)
     }
 
     fn decoders(&self, session: &Session, config: &ClientConfig) -> Result<Decoders, Failure> {
@@ -170,23 +176,41 @@ impl Consume {
         Decoders::new(&table, self.bad_rows)
     }
 
-    fn config(&self) -> Result<ConsumerConfig, Failure> {
-        let reset = match &self.group {
-            None if self.on_data_loss.accepts(LossKind::Deleted) => "earliest",
-            None => "none",
-            Some(_) => self.group_start("--group")?,
-        };
-        let mut settings = vec![("allow.auto.create.topics", "false"), ("auto.offset.reset", reset)];
+    /// Returns the settings of the consumer, and the first records that it may print.
+    fn config_and_start(&self, session: &Session) -> Result<(ConsumerConfig, ScanBound), Failure> {
+        let mut settings = vec![("allow.auto.create.topics", "false")];
         if let Some(group) = &self.group {
+            settings.extend(self.group_settings("--group", group)?);
             // Offsets are committed by hand, after their records have been written to stdout.
-            settings.extend([("group.id", group.as_str()), ("enable.auto.commit", "false")]);
+            settings.push(("enable.auto.commit", "false"));
+            return Ok((self.client.consumer_config(&settings)?, ScanBound::EARLIEST));
         }
-        self.client.consumer_config(&settings)
+        let mut config = self.client.consumer_config(&settings)?;
+        let start = match (&self.start, config.auto_offset_reset) {
+            (Some(start), _) => start.clone(),
+            (None, AutoOffsetReset::Earliest) => ScanBound::EARLIEST,
+            (None, AutoOffsetReset::Latest) => ScanBound::LATEST,
+            (None, AutoOffsetReset::ByDuration(ms)) => ScanBound::time(session.env.wall_ms() - ms),
+            (None, AutoOffsetReset::None) => {
+                return Err(Failure::usage("with `auto.offset.reset=none`, there is no offset to start at")
+                    .hint("pass `--start`, or a `--group` that has committed offsets"));
+            }
+        };
+        let skips_deleted = self.on_data_loss.accepts(LossKind::Deleted);
+        config.auto_offset_reset =
+            if skips_deleted { AutoOffsetReset::Earliest } else { AutoOffsetReset::None };
+        Ok((config, start))
     }
 
-    async fn read(&self, session: &Session, consumer: &Consumer, output: &mut Output) -> Result<(), Failure> {
+    async fn read(
+        &self,
+        session: &Session,
+        consumer: &Consumer,
+        start: ScanBound,
+        output: &mut Output,
+    ) -> Result<(), Failure> {
         let decoders = self.decoders(session, &consumer.config().client)?;
-        let reading = session.unless_interrupted(self.begin(session, consumer, decoders)).await?;
+        let reading = session.unless_interrupted(self.begin(session, consumer, start, decoders)).await?;
         reading.run(session, output).await
     }
 
@@ -194,11 +218,12 @@ impl Consume {
         &'a self,
         session: &Session,
         consumer: &'a Consumer,
+        start: ScanBound,
         decoders: Decoders,
     ) -> Result<Reading<'a>, Failure> {
         let signal = session.interrupt.clone();
         let plan = ScanPlan {
-            start: self.start.clone(),
+            start,
             end: self.end.clone(),
             partitions: (!self.partitions.is_empty()).then(|| self.partitions.clone()),
             on_data_loss: self.on_data_loss,
@@ -210,7 +235,11 @@ impl Consume {
         let topic = self.topic.clone();
         let times = plan.times();
         let sources = ClusterSources::new(consumer.clone(), Handle::current());
-        let extent = session.env.blocking(move || find_extent(&sources, &topic, &plan)).await?;
+        let mut extent = session.env.blocking(move || find_extent(&sources, &topic, &plan)).await?;
+        if self.follow {
+            // The records that are held back now are printed later.
+            extent.shortfalls.clear();
+        }
         for warning in extent.warnings() {
             print_to_stderr(&format!("warning: {warning}"));
         }

@@ -12,7 +12,7 @@ use headwater_record::TopicPartition;
 use tokio::time::Instant;
 
 use super::{Consume, Decoders};
-use crate::failure::Failure;
+use crate::failure::{Failure, print_to_stderr};
 use crate::output::Output;
 use crate::record_text::LocatedRecord;
 use crate::session::Session;
@@ -96,6 +96,9 @@ impl<'a> Reading<'a> {
         polled: Polled,
         committed_at: &mut Instant,
     ) -> Result<(), Failure> {
+        if let Some(loss) = &polled.loss {
+            print_to_stderr(&format!("warning: {loss}"));
+        }
         for event in &polled.events {
             self.rebalance(output, event).await?;
         }

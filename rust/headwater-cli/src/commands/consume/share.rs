@@ -19,7 +19,7 @@ const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Consume {
     pub(super) async fn run_in_share_group(&self, session: &Session, group: &str) -> Result<(), Failure> {
-        let settings = [("group.id", group), ("auto.offset.reset", self.group_start("--share-group")?)];
+        let settings = self.group_settings("--share-group", group)?;
         let config = self.client.share_consumer_config(&settings)?;
         let mut decoders = self.decoders(session, &config.client)?;
         let servers = self.client.servers()?;
@@ -67,6 +67,9 @@ impl Consume {
             }
             // Wait for a second empty poll, because the first may have got its partitions just before it ended.
             if was_drained && consumer.is_drained() && !self.follow {
+                if let Some(warning) = consumer.held_back().await? {
+                    print_to_stderr(&format!("warning: {warning}"));
+                }
                 break;
             }
             was_drained = consumer.is_drained();

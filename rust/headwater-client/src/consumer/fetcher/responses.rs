@@ -61,7 +61,7 @@ impl Fetcher {
                         offset: committed.offset,
                         leader_epoch: committed.leader_epoch,
                     }),
-                    None => match State::reset_position(self.shared.config.offset_reset(), now_ms) {
+                    None => match State::reset_position(self.shared.config.auto_offset_reset, now_ms) {
                         Some(position) => partition.position = position,
                         None => {
                             // Report the error once: no new lookup until a seek.
@@ -71,11 +71,6 @@ impl Fetcher {
                     },
                 },
             }
-        }
-        if let Ok(found) = &outcome {
-            let State { without_offset, partitions, .. } = &mut *state;
-            without_offset.extend(requested.keys().cloned());
-            without_offset.retain(|name| partitions.contains_key(name) && !found.contains_key(name));
         }
         for name in without {
             state.fail(ClientError::NoOffset { topic: name.topic, partition: name.partition });
@@ -94,9 +89,15 @@ impl Fetcher {
             let Some(partition) = current(&mut state, name, *version) else { continue };
             partition.resolving = false;
             match outcomes.get(name) {
-                Some(Ok(Some(found))) => {
-                    partition.found(OffsetAndEpoch { offset: found.offset, leader_epoch: None })
-                }
+                Some(Ok(Some(found))) => match partition.out_of_range.filter(|&offset| offset < found.offset)
+                {
+                    Some(offset) => {
+                        partition.go_to(Position::At(offset));
+                        partition.deleted = Some(offset..found.offset);
+                        state.has_deleted = true;
+                    }
+                    None => partition.found(OffsetAndEpoch { offset: found.offset, leader_epoch: None }),
+                },
                 // No record is that recent: start after the last one.
                 Some(Ok(None)) => partition.position = Position::Reset(offsets::LATEST),
                 Some(Err(error)) if error.is_denial() => {
@@ -246,7 +247,7 @@ impl Fetcher {
         let end = OffsetAndEpoch { offset: common.end_offset, leader_epoch: Some(common.epoch) };
         let offset = partition.offset().unwrap_or_default();
         let is_lost = offset > end.offset;
-        if is_lost && self.shared.config.offset_reset() == AutoOffsetReset::None {
+        if is_lost && self.shared.config.auto_offset_reset == AutoOffsetReset::None {
             partition.not_before = Some(pause);
             let topic = Arc::clone(&name.topic);
             let partition = name.partition;
@@ -273,9 +274,14 @@ impl Fetcher {
             // A follower may lag behind: ask the leader.
             ErrorCode::OffsetOutOfRange if at_replica => false,
             ErrorCode::OffsetOutOfRange if partition.answers.is_empty() => {
-                let policy = self.shared.config.offset_reset();
+                let policy = self.shared.config.auto_offset_reset;
                 match State::reset_position(policy, self.shared.client.env().wall_ms()) {
-                    Some(position) => partition.go_to(position),
+                    Some(position) => {
+                        partition.go_to(position);
+                        // The other policies also skip records that exist, as the application has chosen.
+                        partition.out_of_range =
+                            (policy == AutoOffsetReset::Earliest).then_some(parameters.offset);
+                    }
                     None => {
                         partition.not_before = Some(pause);
                         let topic = Arc::clone(&name.topic);
