@@ -35,7 +35,9 @@ with (
     job = streams.Job("billing", broker)
     orders = job.stream("orders", "id long, item string, at timestamp", time="at")
     payments = job.stream("payments", "id long, euros long, at timestamp", time="at")
-    paid = orders.key_by("id").join(payments.key_by("id"), within="10m", how="left")
+    paid = orders.key_by("id").join(
+        payments.key_by("id"), within="10m", grace="10m", how="left"
+    )
     paid.to("paid")
 
     def update_lake(*, is_closing_time: bool) -> list[tuple[int, str, int | None]]:

@@ -502,7 +502,7 @@ def test_the_topic_of_a_table_is_compacted(pipeline: Pipeline, caplog: pytest.Lo
         "table": totals,
         "existing": totals,
         "events": events,
-        "windows": events.key_by("k").window("1h").agg(n=streams.count()),
+        "windows": events.key_by("k").window("1h", grace="0s").agg(n=streams.count()),
         "merged": totals.merge(events.select("k", n=pl.lit(1, totals.schema["n"]))),
     }
     for suffix, output in outputs.items():

@@ -167,7 +167,7 @@ def test_the_windows_of_a_job_are_separate_rows(pipeline, lite):
     )
     job = streams.Job(pipeline.name, pipeline.target)
     stream = job.stream(orders.name, "shop string, at timestamp", time="at")
-    stream.key_by("shop").window("1d").agg(n=streams.count()).to(pipeline.name)
+    stream.key_by("shop").window("1d", grace="0s").agg(n=streams.count()).to(pipeline.name)
     job.catch_up(close_windows=True)
     assert pipeline.run(sink_of(pipeline, lite)).warnings == []
     assert lite("select shop, count(*), sum(n) from t group by shop order by shop") == [("a", 20, 40), ("b", 20, 20)]

@@ -38,14 +38,14 @@ def test_windows_over_changes(broker, pipeline, pg, *, kind, key):
 
     job = streams.Job(pipeline.name, broker)
     orders = job.stream(topic, ORDER, key=key, time="created", envelope="debezium", changes="inserts")
-    hourly = orders.key_by("shop").window("1h").agg(n=streams.count(), total=streams.sum("price"))
+    hourly = orders.key_by("shop").window("1h", grace="0s").agg(n=streams.count(), total=streams.sum("price"))
     progress = job.catch_up()
     assert (progress.records, progress.skipped, progress.late) == (7, 4, 0)
     assert hourly.state().select("shop", "n", "total").rows() == [("a", 3, Decimal("7.5"))]
 
     job = streams.Job(f"{pipeline.name}-all", broker)
     changes = job.stream(topic, f"{ORDER}, __op string", key=key, time="created", envelope="debezium", changes="all")
-    hourly = changes.key_by("__op").window("1h").agg(n=streams.count())
+    hourly = changes.key_by("__op").window("1h", grace="0s").agg(n=streams.count())
     assert job.catch_up().late == 0
     assert dict(hourly.state()["__op", "n"].rows()) == {"r": 2, "u": 1, "d": 1, "c": 1} | ({} if key else {"t": 1})
 

@@ -197,7 +197,7 @@ def test_windows_follow_the_clocks(zone: str, day: str, hours: tuple[float, ...]
         while start + size > shown:
             groups[start].append(t)
             start -= every
-    counts = keyed().window(size, every=every, offset=offset, time_zone=zone).agg(n=streams.count())
+    counts = keyed().window(size, every=every, offset=offset, time_zone=zone, grace="0s").agg(n=streams.count())
     result = counts.test(events(*(("a", t, 0) for t in times)))
     assert result["window_start"].dtype.time_zone == zone
     actual = result.select(AS_NUMBERS.clip(times[0], times[-1] + 900_000), "n").rows()
@@ -206,7 +206,7 @@ def test_windows_follow_the_clocks(zone: str, day: str, hours: tuple[float, ...]
 
 @any_clock_change
 def test_an_hour_always_has_60_minutes(zone: str, day: str) -> None:
-    hours = keyed().window("1h", time_zone=zone).agg(n=streams.count())
+    hours = keyed().window("1h", time_zone=zone, grace="0s").agg(n=streams.count())
     result = hours.test(events(*(("a", t, 0) for t in quarter_hours(day))))
     assert set(result["n"][1:-1]) == {4}
     assert result["window_start"][-1].minute == 0
@@ -223,7 +223,9 @@ def test_days_follow_the_newest_rules_of_a_time_zone(
         shutil.copy(source, tmp_path / version / "America/Vancouver")
     monkeypatch.setattr(zones, "TZPATH", [tmp_path / "2000a", tmp_path / "2999a"])
     monkeypatch.setattr(windows, "find_zone", zones.find_zone.__wrapped__)
-    days = keyed().window("1d", time_zone="America/Vancouver").agg(n=streams.count()).select(AS_NUMBERS, "n")
+    days = (
+        keyed().window("1d", time_zone="America/Vancouver", grace="0s").agg(n=streams.count()).select(AS_NUMBERS, "n")
+    )
     summer, winter = (1000 * int(datetime(2020, month, 1, 7, tzinfo=UTC).timestamp()) for month in (7, 12))
     assert days.test(events(("a", summer, 0))).rows() == [(summer, summer + 86_400_000, 1)]
     assert not caplog.text
@@ -234,7 +236,7 @@ def test_days_follow_the_newest_rules_of_a_time_zone(
 def test_a_day_of_25_hours_closes_at_its_end() -> None:
     midnight = 1_729_980_000_000
     hour = 3_600_000
-    days = keyed(batch_size=1).window("1d", time_zone="Europe/Berlin").agg(n=streams.count())
+    days = keyed(batch_size=1).window("1d", time_zone="Europe/Berlin", grace="0s").agg(n=streams.count())
     days = days.select(pl.col("window_start").dt.date(), "n")
     rows = events(*(("a", midnight + t, 0) for t in (0, 25 * hour - 1, 1, 25 * hour, 2)))
     assert days.test(rows[:1]).rows() == [(date(2024, 10, 27), 1)]

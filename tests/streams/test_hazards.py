@@ -221,7 +221,7 @@ def test_a_partition_that_keeps_windows_open_is_named(
     broker: Broker, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, in_background: bool
 ) -> None:
     job = streams.Job("job", broker)
-    job.stream("two", EVENTS, time="t").key_by("k").window("1s").agg(n=streams.count()).to("out")
+    job.stream("two", EVENTS, time="t").key_by("k").window("1s", grace="0s").agg(n=streams.count()).to("out")
     send(broker, "two", events(("a", 0, 0), ("a", 5000, 0)), partition="v")
     if in_background:
         monkeypatch.setattr("headwater.streams._runner.instance._WAITING_WARNING_MS", 0)
@@ -271,9 +271,9 @@ def test_a_panic_of_polars_names_its_record() -> None:
 def test_one_batch_cannot_multiply_beyond_the_memory_limit() -> None:
     stream = keyed(state_bytes_max=1_000_000)
     with pytest.raises(streams.StateError, match=r"90,000 pairs.*hot"):
-        stream.join(stream, within="1s").test(events(*[("hot", 0, 0)] * 300, ("cold", 0, 0)))
+        stream.join(stream, within="1s", grace="1s").test(events(*[("hot", 0, 0)] * 300, ("cold", 0, 0)))
     with pytest.raises(streams.StateError, match="state_bytes_max"):
-        stream.window("1d", every="1s").agg(n=streams.count()).test(events(("a", 0, 0)))
+        stream.window("1d", every="1s", grace="0s").agg(n=streams.count()).test(events(("a", 0, 0)))
 
 
 def test_mistakes_in_outputs_are_rejected() -> None:

@@ -178,7 +178,7 @@ def test_topics_that_are_not_partitioned_alike(broker: Broker) -> None:
     def joined(topic: str, *, repartition: bool) -> streams.Job:
         job = streams.Job(f"{topic}-{repartition}", broker)
         left, right = (job.stream(name, EVENTS, key="k", time="t") for name in ("two", topic))
-        left.join(right.key_by("k") if repartition else right, within="1s").to("out")
+        left.join(right.key_by("k") if repartition else right, within="1s", grace="1s").to("out")
         return job
 
     create(broker, custom=2)
@@ -195,7 +195,7 @@ def test_topics_that_are_not_partitioned_alike(broker: Broker) -> None:
 def test_idle_partitions_close_windows_but_a_backlog_is_not_idle(broker: Broker) -> None:
     # https://github.com/quixio/quix-streams/issues/790
     job = streams.Job("job", broker, idle="50ms", batch_size=1)
-    job.stream("two", EVENTS, time="t").key_by("k").window("1s").agg(n=streams.count()).to("out")
+    job.stream("two", EVENTS, time="t").key_by("k").window("1s", grace="0s").agg(n=streams.count()).to("out")
     send(broker, "two", events(*(("a", 100 * n, 0) for n in range(20))), partition="v")
     with job:
         until(lambda: job.progress.written == 2)
@@ -224,7 +224,7 @@ def test_a_bad_record_stops_the_job_or_is_set_aside(broker: Broker, key: Any, va
     def job(**options: Any) -> streams.Job:
         job = streams.Job("job", broker, **options)
         stream = job.stream("one", EVENTS, key="k", time="t").key_by("k").map_batches(divide)
-        stream.window("1s").agg(v=streams.sum("v")).to("out")
+        stream.window("1s", grace="0s").agg(v=streams.sum("v")).to("out")
         return job
 
     with Producer(broker) as producer:

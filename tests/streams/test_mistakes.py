@@ -43,21 +43,17 @@ def test_a_table_reports_fields_but_not_its_key_or_tombstones(broker: Broker, ca
     assert "from `one`: `citty`;" in caplog.text
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    ("kind", "time", "warnings"),
-    [("long", 1_714_554_000, 1), ("long", 1_714_554_000_000, 0), ("timestamp", 1_714_554_000, 0)],
-)
-def test_an_event_time_in_seconds(
-    broker: Broker, caplog: pytest.LogCaptureFixture, kind: str, time: int, warnings: int
-) -> None:
-    send(broker, "one", events(*[("a", time, 0)] * 2))
-    job = streams.Job("job", broker, batch_size=1)
-    job.stream("one", f"t {kind}", time="t").to("out")
-    job.catch_up()
-    assert caplog.text.count("looks like seconds") == warnings
-    if kind == "timestamp":
-        assert read(broker, "out", "t string")["t"][0].startswith("2024-05-01")
+def test_an_event_time_in_seconds(broker: Broker) -> None:
+    def years(kind: str) -> list[int]:
+        job = streams.Job(re.sub(r"\W", "", kind), broker)
+        days = job.stream("one", f"t {kind}", time="t").key_by().window("1d", grace=0).agg(n=streams.count())
+        job.catch_up()
+        return days.state()["window_start"].dt.year().to_list()
+
+    send(broker, "one", events(("a", 1_714_554_000, 0)))
+    with pytest.raises(MisuseError, match="looks like seconds"):
+        years("long")
+    assert (years("timestamp"), years("timestamp[ms]")) == ([2024], [1970])
 
 
 def test_a_second_output_to_the_same_topic(caplog: pytest.LogCaptureFixture) -> None:
@@ -152,7 +148,7 @@ def test_merged_tables_and_windows_with_the_same_record_key(broker: Broker, capl
     rows = [job.stream(topic, EVENTS, key="k", time="t") for topic in ("wide", "narrow")]
     first, second = (each.agg(total=streams.sum("v")) for each in rows)
     first.merge(second).to("merged")
-    windows = rows[1].key_by("v").window("1s", emit="updates").agg(n=streams.count())
+    windows = rows[1].key_by("v").window("1s", emit="updates", grace="0s").agg(n=streams.count())
     windows.to("by-window", key="window_start")
     for topic, value in [("wide", 1), ("narrow", 2), ("narrow", 3)]:
         send(broker, topic, events(("a", 1, value)), key="k")

@@ -144,7 +144,9 @@ def test_transformations() -> None:
     assert words.test(rows)["word"].to_list() == ["a", "b", "c", "d"]
     assert keyed().select(pl.all()).filter(pl.all().is_not_null()).test(rows).equals(rows[:2])
     assert keyed().select(one=pl.lit(1)).test(rows).rows() == [(1,)] * 3
-    shuffled = keyed().map_batches(lambda batch: batch.reverse().drop("t")).window("1ms").agg(v=streams.max("v"))
+    shuffled = (
+        keyed().map_batches(lambda batch: batch.reverse().drop("t")).window("1ms", grace="0s").agg(v=streams.max("v"))
+    )
     assert shuffled.test(rows)["v"].to_list() == [1, 5, None]
 
 
@@ -189,7 +191,10 @@ def test_expressions_of_one_row_are_accepted(expression: pl.Expr) -> None:
         (lambda s: s.top(1, by=-v), "with_columns"),
         (lambda s: s.top(1, by="v", descending=[True, False]), "one for each"),
         (lambda s: s.top(2, by="v").top(1, by="t"), "another name"),
-        (lambda s: s.window("1h").agg(n=streams.count()).window("1d").top(1, by="n"), "two columns `window_start`"),
+        (
+            lambda s: s.window("1h", grace="0s").agg(n=streams.count()).window("1d").top(1, by="n"),
+            "two columns `window_start`",
+        ),
         (lambda s: s.per_window(), "results of windows"),
         (lambda s: s.window("1d", time_zone="Berlin"), "unknown time zone"),
         (lambda s: s.window("1mo"), "cannot be months"),
@@ -208,7 +213,7 @@ def test_expressions_of_one_row_are_accepted(expression: pl.Expr) -> None:
         (lambda s: s.agg(n=streams.sum("w")), "unknown column `w`"),
         (lambda s: s.window("soon"), "timedelta"),
         (lambda s: s.window("1m", every="2m"), "in no window"),
-        (lambda s: s.join(s.key_by("v"), within="1s"), "same types"),
+        (lambda s: s.join(s.key_by("v"), within="1s", grace="1s"), "same types"),
         (lambda s: s.merge(keyed()), "different jobs"),
         (lambda s: s.map_batches(lambda batch: batch.select("v")), "_row"),
         (lambda s: s.map_batches(lambda b: b.with_columns(k=pl.lit("x"))).test(events(("a", 0, 0))), "changed the key"),
@@ -261,5 +266,7 @@ def test_operators_use_neither_the_cluster_nor_the_wall_clock() -> None:
 
 def test_late_rows_of_test_data_get_a_note(caplog):
     rows = streams.Job("late", "localhost:1").stream("in", "k string, t long", key="k", time="t")
-    rows.session("1s").agg(n=streams.count()).test(pl.DataFrame({"k": "a", "t": [1714550400000, 1714550000000]}))
+    rows.session("1s", grace="1s").agg(n=streams.count()).test(
+        pl.DataFrame({"k": "a", "t": [1714550400000, 1714550000000]})
+    )
     assert "late rows in the test data: 1" in caplog.text

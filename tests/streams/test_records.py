@@ -30,14 +30,17 @@ def raw(broker: Broker, topic: str = "out") -> pl.DataFrame:
 def test_event_times(time: Any) -> None:
     stream = streams.Job("job").stream("in", "a struct<b: struct<t: long>>, `x.y` long, seconds long", time=time)
     rows = pl.DataFrame([{"a": {"b": {"t": 7000}}, "x.y": 7000, "seconds": 7}])
-    assert stream.key_by().window("1s").agg(n=streams.count()).test(rows)["window_start"].item().timestamp() == 7
+    assert (
+        stream.key_by().window("1s", grace="0s").agg(n=streams.count()).test(rows)["window_start"].item().timestamp()
+        == 7
+    )
 
 
 def test_a_record_that_makes_the_time_expression_fail(broker: Broker) -> None:
     def job(**options: Any) -> streams.Job:
         job = streams.Job("job", broker, **options)
         stream = job.stream("one", "day string", time=pl.col("day").str.to_date("%d.%m.%Y"))
-        stream.key_by().window("1w").agg(n=streams.count()).to("out")
+        stream.key_by().window("1w", grace="0s").agg(n=streams.count()).to("out")
         return job
 
     send(broker, "one", pl.DataFrame({"day": ["01.01.2024", "soon", None, "07.01.2024"]}))
@@ -132,7 +135,7 @@ def test_merged_sessions_in_tables(broker: Broker, tmp_path: Path) -> None:
     sessions = stream.session("10ms", grace="30ms", emit="updates", late="late").agg(n=streams.count())
     sessions.to("out")
     sessions.key_by().per_window().top(1, by="n").to("longest")
-    days = stream.window("1d", time_zone="Asia/Tokyo").agg(n=streams.count_distinct("t"))
+    days = stream.window("1d", time_zone="Asia/Tokyo", grace="0s").agg(n=streams.count_distinct("t"))
     days.to("days")
     for times in ([0, 20], [10, 90, 15]):
         send(broker, "two", events(*((k, t, 0) for t in times for k in "ad")), key="k")

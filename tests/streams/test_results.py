@@ -24,7 +24,7 @@ def test_each_window_has_its_own_key_and_a_second_job_reads_them(
     create(broker, wide=5)
     send(broker, "two", events(*((k, day * DAY, 1) for day in range(20) for k in "abcd")), key="k")
     job = streams.Job("job", broker)
-    daily = job.stream("two", EVENTS, key="k", time="t").window("1d").agg(n=streams.count())
+    daily = job.stream("two", EVENTS, key="k", time="t").window("1d", grace="0s").agg(n=streams.count())
     outputs = {
         "out": daily,
         "wide": daily,
@@ -45,7 +45,7 @@ def test_each_window_has_its_own_key_and_a_second_job_reads_them(
     second = streams.Job("second", broker)
     for topic, time in {"out": "window_start", "renamed": "day"}.items():
         results = second.stream(topic, outputs[topic].schema, key="k", time=time)
-        results.window("10d").agg(n=streams.sum("n")).to("sums")
+        results.window("10d", grace="0s").agg(n=streams.sum("n")).to("sums")
     totals = second.stream("wide", "n long", key="k").agg(n=streams.sum("n"))
     assert second.catch_up(close_windows=True).late == 0
     assert read(broker, "sums", "n long")["n"].to_list() == [10] * 16
@@ -56,7 +56,9 @@ def test_each_window_has_its_own_key_and_a_second_job_reads_them(
 
 def counts(broker: Broker, **options: Any) -> streams.Job:
     job = streams.Job("job", broker, **options)
-    job.stream("one", "k string, t long", time="t").key_by("k").window("1m").agg(n=streams.count()).to("out")
+    job.stream("one", "k string, t long", time="t").key_by("k").window("1m", grace="0s").agg(n=streams.count()).to(
+        "out"
+    )
     return job
 
 

@@ -71,7 +71,7 @@ def test_an_open_transaction_in_a_stream_or_a_table(broker: Broker, topic: str) 
 
 def test_an_interrupted_call_closes_no_windows(broker: Broker) -> None:
     job = streams.Job("job", broker)
-    job.stream("one", EVENTS, key="k", time="t").window("1s").agg(n=streams.count()).to("out")
+    job.stream("one", EVENTS, key="k", time="t").window("1s", grace="0s").agg(n=streams.count()).to("out")
     send(broker, "one", events(("a", 0, 0)), key="k")
     with job, Producer(broker, transactional_id="other") as producer:
         with producer.transaction():

@@ -260,38 +260,49 @@ class Comparisons:
         """Checks an expression, and returns its marks."""
         match node:
             case {"class": "COLUMN_REF"}:
-                return scope.find(path_of(node) or ())
+                found = scope.find(path_of(node) or ())
             case {"class": "PARAMETER"}:
-                return INSTANT if node["identifier"].lower() in self._instants else NONE
+                found = INSTANT if node["identifier"].lower() in self._instants else NONE
             case {"class": "STAR"}:
-                return union(column.marks for column in self._star(node, scope))
+                found = union(column.marks for column in self._star(node, scope))
             case {"class": "CAST", "child": child}:
-                return self._value(child, scope) or marks.of_text(tree.casts_to_instant(node) and constant_of(child))
+                found = self._value(child, scope) or marks.of_text(tree.casts_to_instant(node) and constant_of(child))
             case {"class": "FUNCTION" | "WINDOW"}:
-                return self._call(node, scope)
+                found = self._call(node, scope)
             case {"class": "CASE", "case_checks": checks}:
                 self._visit([each["when_expr"] for each in checks], scope)
-                results = [node["else_expr"], *(each["then_expr"] for each in checks)]
-                return union(self._value(each, scope) for each in results)
+                found = self._any_of([node["else_expr"], *(each["then_expr"] for each in checks)], scope)
             case {"type": "OPERATOR_COALESCE" | "OPERATOR_UNPACK" | "OPERATOR_TRY" | "ARRAY_CONSTRUCTOR"}:
-                return union(self._value(each, scope) for each in node["children"])
-            case {"type": "STRUCT_EXTRACT" | "ARRAY_EXTRACT", "children": [whole, index]}:
-                found = self._value(whole, scope)
-                return marks.field(found, (str(constant_of(index)).lower(),)) or found
-            case {"class": "SUBQUERY"}:
-                found = union(column.marks for column in self._query(node["subquery"]["node"], scope))
-                if node["subquery_type"] == "SCALAR":
-                    return found
-                self._compare([found, self._value(node["child"], scope) if node["child"] else NONE])
+                found = self._any_of(node["children"], scope)
+            case {"type": "STRUCT_EXTRACT" | "ARRAY_EXTRACT", "children": [child, index]}:
+                whole = self._value(child, scope)
+                found = marks.field(whole, (str(constant_of(index)).lower(),)) or whole
+            case {"class": "SUBQUERY", "subquery_type": "SCALAR"}:
+                found = self._subquery(node, scope)
+            case _:
+                self._condition(node, scope)
+                found = NONE
+        return found
+
+    def _condition(self, node: Any, scope: _Scope) -> None:
+        """Checks a comparison, or another expression whose result has no marks."""
+        match node:
+            case {"class": "SUBQUERY", "child": child}:
+                self._compare([self._subquery(node, scope), self._value(child, scope) if child else NONE])
             case {"class": "COMPARISON"}:
                 self._compare([self._value(node["left"], scope), self._value(node["right"], scope)])
             case {"class": "BETWEEN"}:
-                self._compare_first([node["input"], node["lower"], node["upper"]], scope)
-            case {"type": "COMPARE_IN" | "COMPARE_NOT_IN"}:
-                self._compare_first(node["children"], scope)
+                self._compare([self._value(node["input"], scope), self._any_of([node["lower"], node["upper"]], scope)])
+            case {"type": "COMPARE_IN" | "COMPARE_NOT_IN", "children": [subject, *others]}:
+                self._compare([self._value(subject, scope), self._any_of(others, scope)])
             case _:
                 self._visit(list(node.values()), scope)
-        return NONE
+
+    def _any_of(self, expressions: Sequence[Any], scope: _Scope) -> Marks:
+        return union(self._value(each, scope) for each in expressions)
+
+    def _subquery(self, node: Any, scope: _Scope) -> Marks:
+        return union(column.marks for column in self._query(node["subquery"]["node"], scope))
 
     def _call(self, node: Any, scope: _Scope) -> Marks:
         name = node["function_name"].lower()
@@ -331,10 +342,6 @@ class Comparisons:
 
     def _compare_rows(self, operation: str, expressions: Sequence[Any], scope: _Scope) -> None:
         marks.require_no_added(operation, [self._value(each, scope) for each in expressions])
-
-    def _compare_first(self, expressions: Sequence[Any], scope: _Scope) -> None:
-        subject, *others = (self._value(each, scope) for each in expressions)
-        self._compare([subject, union(others)])
 
     def _compare(self, values: Sequence[Marks]) -> None:
         if self._needs_zone and (time := marks.ambiguous_time(values)):

@@ -51,7 +51,7 @@ _OF_FIRST = re.compile(
 )
 _OF_ALL = re.compile(
     r"[+*/]|//|add|date_add|date_?trunc|date_?part|time_bucket|strftime|(iso)?year|quarter|month|week\w*|day\w*"
-    r"|hour|minute|last_day|round|floor|trunc|ifnull|list_value|row|hash|md5|to_json"
+    r"|hour|minute|last_day|round|floor|trunc|if|ifnull|list_value|row|hash|md5|to_json"
 )
 # The end of a time with an offset or the name of a zone.
 _ZONE = re.compile(r":\d\d(\.\d+)?\s*[a-z+-]", re.IGNORECASE)
@@ -96,8 +96,6 @@ def of_call(function: str, arguments: Sequence[Marks]) -> Marks:
         return INSTANT if _times(arguments[-1], Kind.LOCAL) else NONE
     if function.startswith("epoch"):
         return frozenset(mark._replace(is_epoch=True) for mark in union(arguments))
-    if function == "if":
-        return union(arguments[1:])
     if function in ("-", "subtract"):
         # The difference of two times is a duration.
         return NONE if all(arguments) else union(arguments)

@@ -2,7 +2,7 @@
 
     job = streams.Job("delays", "localhost:9092")
     flights = job.stream("flights", "origin string, delay long, time timestamp", time="time")
-    flights.key_by("origin").window("1h").agg(delay=streams.mean("delay")).to("hourly")
+    flights.key_by("origin").window("1h", grace="5m").agg(delay=streams.mean("delay")).to("hourly")
     job.run()
 
 Needs Polars, which the extra `streams` installs.

@@ -13,7 +13,7 @@ from headwater._arguments.durations import Duration, milliseconds
 from headwater._arguments.mistakes import explained
 from headwater._clients.read_options import CHANGES, FormatOptions, ReadOptions, Schema, accepts, check_on_unknown_order
 from headwater._clients.types import ClusterLike, Position
-from headwater._headwater import InferredSchema, Plan, TableColumns
+from headwater._headwater import InferredSchema, Plan, TableColumns, wait_for_own_records
 from headwater._process.extras import require_version
 from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._runtime.runnable import Runnable
@@ -137,6 +137,7 @@ class Job(Runnable[Instance, Progress]):
                 names several fields; such a stream needs `key_by` if its topic has several partitions.
             time: the event time, as a column, a nested field like "meta.time", or a Polars expression. It is a
                 timestamp, a date, or a `long` with milliseconds since 1970; default: the record's timestamp.
+                With this argument, `window`, `session` and `join` need a `grace`.
             start: where the first run starts: "earliest", "latest", offsets or a time, as in `scan`. The job stores the
                 offsets, and ignores this argument until `reset`.
             future: in a stream that feeds windows, a record is invalid if its `time` is further ahead of its
@@ -246,6 +247,11 @@ class Job(Runnable[Instance, Progress]):
     def _require_stopped(self) -> None:
         if self._is_running:
             raise MisuseError(f"the job `{self.name}` is running", hint="call `stop()` first")
+
+    def _wait_for_own_records(self) -> None:
+        if self._settings.cluster:
+            topics = [node.topic for node in self._nodes if isinstance(node, Source)]
+            wait_for_own_records(topics, self._settings.cluster, self._settings.clients.for_scans)
 
     def _create_workers(self) -> Sequence[Instance]:
         if not any(node.stores or node.topics for node in self._nodes):

@@ -16,8 +16,6 @@ from headwater.streams._operators.windows import BOUNDS
 
 # How long after the first record an optional field has to show a value.
 _SAMPLE_SECONDS = 10
-# Event times in this range are probably seconds (2001 to 2096). As milliseconds, they would all be in early 1970.
-_LIKELY_SECONDS = 10**9, 4 * 10**9
 
 
 def warn_of_second_output(job: str, sink: Sink, nodes: Iterable[Node]) -> None:
@@ -76,7 +74,7 @@ def warn_of_unwritten_input(job: str, nodes: Sequence[Node]) -> None:
 
 
 class Sample:
-    """Watches the first records of a source for misspelled fields and for event times in seconds."""
+    """Watches the first records of a source for misspelled fields."""
 
     def __init__(self, job: str, source: Source) -> None:
         self._job = job
@@ -94,7 +92,6 @@ class Sample:
         records = records.filter(~pl.col(TOMBSTONE), ~self._source.is_operation("d", "t"), pl.col(REASON).is_null())
         if len(records) and not self._count:
             self._ends_at = time.monotonic() + _SAMPLE_SECONDS
-            self._warn_of_seconds(records)
         self._count += len(records)
         columns = dict(_leaves(records.select(self._fields)))
         self._null_fields = [path for path in self._null_fields if not columns[path].count()]
@@ -115,23 +112,6 @@ class Sample:
                 ", ".join(f"`{path}`" for path in self._null_fields),
             )
             self._null_fields = []
-
-    def _warn_of_seconds(self, records: pl.DataFrame) -> None:
-        if self._source.time is None:
-            return
-        try:
-            times = records.select(self._source.time).to_series().drop_nulls()
-        except (Exception, pl.exceptions.PanicException):
-            # The source reports the record that makes the expression fail.
-            return
-        if len(times) and times.dtype == pl.Int64 and times.is_between(*_LIKELY_SECONDS).all():
-            log.warning(
-                "job %s: the event time `%s` of `%s` looks like seconds, but is read as milliseconds, so it is in "
-                "1970; declare the field as `timestamp` in the schema, and reset the job",
-                self._job,
-                self._source.time_name,
-                self._source.topic,
-            )
 
 
 def _lineage_of(sinks: Iterable[Node]) -> set[Node]:

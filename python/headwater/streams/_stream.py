@@ -197,7 +197,7 @@ class Stream:
         every: Duration | None = None,
         time_zone: str = "UTC",
         offset: Duration = "0s",
-        grace: Duration = "0s",
+        grace: Duration | None = None,
         emit: Literal["final", "updates"] = "final",
         late: str | None = None,
     ) -> Windows:
@@ -210,6 +210,7 @@ class Stream:
                 day can have 23 or 25 hours.
             offset: moves all windows: "6h" for days from 6:00, or "-1d" for weeks from Sunday.
             grace: how long after its end a window still accepts rows, in the event time of their partition.
+                Required if the stream has `time=`; otherwise "0s" by default.
             emit: "final" gives one result when the window closes, "updates" one for each batch that changes it.
             late: a topic for rows that missed one or more of their windows. They are counted in any case.
         """
@@ -230,7 +231,7 @@ class Stream:
             _offset_ms(offset) % every_ms,
             label=f"window {size} every {every}" if every else f"window {size}",
             is_final=_is_final(emit),
-            grace_ms=milliseconds("grace", grace),
+            grace_ms=_grace_ms("window", grace, 0, self._node),
             time_zone=time_zone,
             late=late,
         )
@@ -248,15 +249,16 @@ class Stream:
 
         Args:
             gap: the longest pause in event time between two rows of one session, inclusive.
-            grace: how far a row may be behind the newest one of its partition; default: `gap`. Within this limit, the
-                order of the rows does not matter. A session closes this long after its end.
+            grace: how far a row may be behind the newest one of its partition. Within this limit, the order of the
+                rows does not matter. A session closes this long after its end. Required if the stream has `time=`;
+                otherwise `gap` by default.
             emit: "final" gives one result when the session closes. "updates" gives one for each batch that changes it,
                 and deletes the result with its earlier bounds.
             late: a topic for the rows that are further behind. They are counted in any case.
         """
         self._require_events("session")
         gap_ms = milliseconds("gap", gap, 1)
-        grace_ms = gap_ms if grace is None else milliseconds("grace", grace)
+        grace_ms = _grace_ms("session", grace, gap_ms, self._node)
         window = SessionWindow(gap_ms, label=f"session {gap}", is_final=_is_final(emit), grace_ms=grace_ms, late=late)
         return Windows(self, window)
 
@@ -294,7 +296,8 @@ class Stream:
                 is an inner join without a limit: all rows stay in the state, up to `state_bytes_max`, none is late, and
                 a result has the later time of its two rows.
             how: "left" also returns rows without a partner, as soon as none can arrive any more.
-            grace: how far a row may be behind the newest one of its partition; default: the longer of `within`.
+            grace: how far a row may be behind the newest one of its partition. Required if a stream has `time=`;
+                otherwise the longer of `within` by default.
             late: a topic for the rows of both streams that are further behind. They are counted in any case.
             suffix: added to the names of columns of `other` that this stream has too.
         """
@@ -314,7 +317,7 @@ class Stream:
             return self._then(UnlimitedJoin(name, self._node, other._node, suffix))
         earlier, later = within if isinstance(within, tuple) else (within, within)
         within_ms = milliseconds("within", earlier), milliseconds("within", later)
-        grace_ms = max(within_ms) if grace is None else milliseconds("grace", grace)
+        grace_ms = _grace_ms("join", grace, max(within_ms), self._node, other._node)
         node = WindowJoin(
             name, self._node, other._node, how=how, suffix=suffix, within_ms=within_ms, grace_ms=grace_ms, late=late
         )
@@ -359,6 +362,7 @@ class Stream:
         timestamp: str | None = None,
         value_format: Literal["json", "avro"] = "json",
         schema_registry: str | Mapping[str, Any] | None = None,
+        keep_headers: bool = True,
     ) -> None:
         """Writes each row as a record. A missing topic is created with the partitions and replicas of the input.
 
@@ -374,6 +378,8 @@ class Stream:
                 "avro" uses or registers a schema under the subject `TOPIC-value`, as `send_arrow` does. If the
                 registry rejects it, the job stops with a `MisuseError`.
             schema_registry: for Avro, as in `scan`; default: the registry of the cluster.
+            keep_headers: give a row the headers of its input record, except those that describe the old encoding.
+                The results of `agg`, `top`, `join` and a join of tables have no such record.
         """
         names = column_names(key)
         require_columns(self.schema, [*names, timestamp] if timestamp else names)
@@ -397,7 +403,15 @@ class Stream:
         if needs_repartition(parent, names):
             parent = OutputRepartition(*self._next_repartition(), parent, names)
             self._job._add(parent)
-        sink = Sink(self._job._next_name("output"), parent, topic, key=names, timestamp=timestamp, encoding=encoding)
+        sink = Sink(
+            self._job._next_name("output"),
+            parent,
+            topic,
+            key=names,
+            timestamp=timestamp,
+            encoding=encoding,
+            keep_headers=keep_headers,
+        )
         self._job._add(sink)
         warn_of_second_output(self._job.name, sink, self._job._nodes)
         warn_of_key_without_window(self._job.name, sink, names)
@@ -575,6 +589,20 @@ def _is_final(emit: str) -> bool:
     if emit not in ("final", "updates"):
         raise MisuseError(f"`emit` expects `final` or `updates`, got {emit!r}")
     return emit == "final"
+
+
+def _grace_ms(method: str, grace: Duration | None, default_ms: int, *inputs: Node) -> int:
+    """Reads `grace`. Only the user knows how far the times in the values can be out of order."""
+    if grace is not None:
+        return milliseconds("grace", grace)
+    if any(node.needs_grace for node in inputs):
+        default = f"{default_ms}ms" if default_ms % 1000 else f"{default_ms // 1000}s"
+        raise MisuseError(
+            f"`{method}` needs a `grace` for a stream with `time=`, because it leaves out rows that arrive too late",
+            hint=f'say how late a record can be, as in `grace="5m"`; a job that has run without it continues with '
+            f'`grace="{default}"`',
+        )
+    return default_ms
 
 
 def _offset_ms(offset: Duration) -> int:

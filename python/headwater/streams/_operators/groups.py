@@ -70,6 +70,7 @@ class Grouping(Node, ABC):
         self.definition = f"{summary.definition} by {self.key} in {window or 'no window'}"
         self.result_key = (*shown, *summary.key)
         self.is_windowed = window is not None
+        self.is_single = self.needs_grace = False
         self.updaters = [] if window and window.is_final else [self]
         self.has_deletions = summary.can_shrink or not isinstance(self, Aggregation)
         self.has_several_results = summary.has_several_results

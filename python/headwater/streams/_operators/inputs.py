@@ -51,6 +51,8 @@ _IS_REMOVAL = "@@is removal"
 _ROW = "@@row"
 _CHUNK_BYTES_MAX = 512 << 10
 _YEARS_1_TO_9999_MS = -62_135_596_800_000, 253_402_300_799_999
+# As seconds, these are the years 2001 to 2096. As milliseconds, they are in early 1970.
+_LIKELY_SECONDS = 10**9, 4 * 10**9
 
 
 def _field(schema: pl.Schema, path: str) -> pl.Expr:
@@ -147,6 +149,8 @@ class Source(Node):
         self.time_name: str | None = None
         if time is not None:
             self.time, self.time_name = _event_time(schema, time)
+        self.is_single = True
+        self.needs_grace = time is not None
         self.name = name
         self.topic = topic
         self.fields = fields
@@ -177,6 +181,8 @@ class Source(Node):
         output.counts.update(records=len(records), skipped=len(records) - len(events))
         events = self._valid(self._with_keys(events), output)
         events = self._with_event_time(events, output)
+        if is_timed and self.time_name and clock == START:
+            self._require_milliseconds(events[_EVENT_TIME].drop_nulls())
         if self.has_changes and (marks := unchanged_fields(events[list(self.fields)])):
             output.warnings.add(
                 f"the stream of `{self.topic}` has placeholders for unchanged large values of "
@@ -201,6 +207,15 @@ class Source(Node):
         mover = mover.fill_null(pl.lit(clock_offset, pl.Int64))
         no_result = pl.lit(None, pl.String).alias(RESULT)
         return rows.select(*self.schema, time.alias(TIME), CLOCK, mover.alias(CLOCK_OFFSET), KEY, no_result, *ORIGIN)
+
+    def _require_milliseconds(self, first_times: pl.Series) -> None:
+        if len(first_times) and first_times.dtype == pl.Int64 and first_times.is_between(*_LIKELY_SECONDS).all():
+            raise MisuseError(
+                f"the event time `{self.time_name}` of `{self.topic}` looks like seconds, such as {first_times[0]}, "
+                "but a `long` counts as milliseconds",
+                hint="declare the field as `timestamp`, or as `timestamp[ms]` if the times are in 1970; if the job has "
+                "run before, reset it",
+            )
 
     def _with_event_time(self, records: pl.DataFrame, output: Output) -> pl.DataFrame:
         def add(rows: pl.DataFrame) -> pl.DataFrame:
@@ -277,6 +292,7 @@ class TableSource(Source):
         self, topic: str, fields: pl.Schema, decoding: Mapping[str, Any], key: tuple[str, ...], on_unknown_order: str
     ) -> None:
         super().__init__(f"table {topic}", topic, fields, decoding, key=key)
+        self.is_single = False
         self._on_unknown_order = on_unknown_order
 
     def inputs(self) -> list[Node]:
@@ -374,6 +390,8 @@ class TableSource(Source):
 class Repartition(Node):
     """Moves rows to the partition of their new key, as chunks of Arrow IPC with their hidden columns.
 
+    A chunk also has the headers of its rows, if there are any and an output needs them.
+
     An update is preceded by a removal of its earlier row, which goes to the partition of that row's key.
     """
 
@@ -414,7 +432,7 @@ class Repartition(Node):
 
     def rows(self, step: Step, chunks: pl.Series) -> pl.DataFrame:
         """Decodes chunks. Puts their removals into `step.replaced`, and omits rows that a later removal cancels."""
-        frames = [pl.read_ipc_stream(io.BytesIO(chunk)) for chunk in chunks if chunk]
+        frames = [step.headers.take(pl.read_ipc_stream(io.BytesIO(chunk))) for chunk in chunks if chunk]
         rows = pl.concat(frames or [self.empty])
         if _IS_REMOVAL not in rows:
             return rows

@@ -164,6 +164,7 @@ class WindowJoin(StatefulJoin):
         self._before_ms, self._after_ms = within_ms
         self._grace_ms = grace_ms
         self._late = late
+        self.needs_grace = False
         self.name = name
         self.topics = [late]
         self.definition = f"{how} on {left.key} and {right.key} within {within_ms} ms, grace {grace_ms} ms"

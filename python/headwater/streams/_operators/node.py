@@ -11,6 +11,7 @@ import polars as pl
 
 from headwater.errors import MisuseError
 from headwater.streams._errors import RecordError, StateError
+from headwater.streams._operators.headers import Headers
 from headwater.streams._operators.rows import (
     CLOCK,
     CLOCK_OFFSET,
@@ -103,6 +104,7 @@ class Step:
     replaced: dict[Node, pl.DataFrame] = field(default_factory=dict)
     # The `awaited_time` of the source of each table that has one.
     awaited_times: dict[Node, int] = field(default_factory=dict)
+    headers: Headers = field(default_factory=Headers)
 
     def replaced_in(self, node: Node, key: Sequence[str] = ()) -> pl.DataFrame:
         """Returns the results whose earlier rows in the output of `node` no longer count."""
@@ -128,6 +130,8 @@ class Node:
         has_deletions: whether an update can remove a result without giving a new row for it.
         result_key: the columns that identify a result of `agg` or `top`, as long as the rows have them unchanged.
         is_windowed: whether the rows are results of windows, whose record keys include the window.
+        is_single: whether some rows stand for one record of a topic that the job reads by partition.
+        needs_grace: whether the rows have times from `time=`, in the order in which their records arrived.
         name: identifies its topic or state. Operators without either have none, so a job can gain and lose them.
         definition: what its stored data depends on.
         stores: the schema of each store.
@@ -151,6 +155,8 @@ class Node:
         self.has_deletions: bool = any(parent.has_deletions for parent in parents)
         self.result_key: tuple[str, ...] = ()
         self.is_windowed: bool = bool(parents) and all(parent.is_windowed for parent in parents)
+        self.is_single: bool = any(parent.is_single for parent in parents)
+        self.needs_grace: bool = any(parent.needs_grace for parent in parents)
         self.empty = empty(schema)
         self.stores: dict[str, pl.Schema] = {}
         self.topics: list[str | None] = []

@@ -12,7 +12,9 @@ from typing import Any
 
 import polars as pl
 
-from headwater.streams._operators.inputs import Repartition
+from headwater.streams._operators.headers import still_true
+from headwater.streams._operators.inputs import Repartition, Source
+from headwater.streams._operators.joins import StatefulJoin
 from headwater.streams._operators.node import Node, Step
 from headwater.streams._operators.rows import HIDDEN, KEY, ORIGIN, RESULT, partitions_of, record_key
 from headwater.streams._operators.store import BUCKET, with_new_ids
@@ -49,6 +51,12 @@ def _record_key(results: Node, key: Sequence[str]) -> pl.Expr:
     return record_key(results.schema, key, is_result=bool(results.updaters)) if key else pl.col(KEY)
 
 
+def _encodes_keys(node: Node) -> bool:
+    """Returns whether a node gives single rows other bytes as their record key."""
+    decodes_keys = isinstance(node, Source) and bool(node.decoding.get("key_format"))
+    return node.is_single and (decodes_keys or isinstance(node, Repartition))
+
+
 class OutputRepartition(Repartition):
     """Moves results to the task of the record key that they will have."""
 
@@ -72,6 +80,7 @@ class Sink(Node):
 
     Attributes:
         results: the node whose rows it writes. An `OutputRepartition` can lie in between.
+        keeps_headers: whether rows get the headers of their records.
     """
 
     def __init__(
@@ -83,6 +92,7 @@ class Sink(Node):
         key: Sequence[str],
         timestamp: str | None,
         encoding: Mapping[str, Any],
+        keep_headers: bool,
     ) -> None:
         results = parent.parents[0] if isinstance(parent, OutputRepartition) else parent
         self.results = results
@@ -92,6 +102,11 @@ class Sink(Node):
         self.encoding = encoding
         self._record_key = _record_key(results, key)
         self._has_own_key = bool(key)
+        lineage = parent.lineage()
+        # The result of a join has the origin of a record too, but whether that is in the same step depends on timing.
+        has_join = any(isinstance(node, StatefulJoin) for node in lineage)
+        self.keeps_headers = keep_headers and self.is_single and not has_join
+        self._has_same_key = not key and not any(map(_encodes_keys, lineage))
         self._columns = {"timestamp": pl.col(timestamp)} if timestamp else {}
         self._may_share_keys = _may_share_keys(results, key)
         can_change_key = not set(key) <= {*results.key, *results.result_key}
@@ -122,12 +137,22 @@ class Sink(Node):
             self._write_tombstones(step, rows, exchange_destinations(step, self, rows, _PLACE))
             self._check_keys(step, rows.drop_nulls(RESULT))
         if len(rows):
-            # Only Avro has an `encoding`, and its schema has the types.
-            if not self.encoding and (headers := type_header(rows, self.schema)) is not None:
-                columns["headers"] = headers
+            if headers := self._headers(step, rows):
+                columns["headers"] = pl.concat_list(headers)
             step.output.write(self.topic, rows, value=pl.struct(pl.exclude(*HIDDEN, _PARTITION)), **columns)
             step.output.counts["written"] += len(rows)
         return self.empty
+
+    def _headers(self, step: Step, rows: pl.DataFrame) -> list[pl.Expr]:
+        """Returns lists of headers: those of the input, and our own."""
+        # Only Avro has an `encoding`, and its schema has the types.
+        is_json = not self.encoding
+        lists = []
+        if self.keeps_headers and (kept := step.headers.of(rows)) is not None:
+            lists.append(still_true(kept, is_json=is_json, has_same_key=self._has_same_key))
+        if is_json and (types := type_header(rows, self.schema)) is not None:
+            lists.append(types)
+        return lists
 
     def _exchange_rows(self, step: Step, rows: pl.DataFrame) -> tuple[pl.DataFrame, pl.DataFrame]:
         """Stores new rows. Returns those that they replace, and all that must be written."""

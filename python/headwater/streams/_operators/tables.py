@@ -57,7 +57,7 @@ class ChangeRepartition(Repartition):
             return super()._split(rows, count)
         parts = super()._split(rows.filter(~is_for_all), count)
         for_all = rows.filter(is_for_all)
-        return {at: pl.concat([parts.get(at, self.empty), for_all]).sort("@@offset") for at in range(count)}
+        return {at: pl.concat([parts.get(at, rows.clear()), for_all]).sort("@@offset") for at in range(count)}
 
 
 class TableRows(Node):

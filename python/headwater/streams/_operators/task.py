@@ -11,6 +11,7 @@ import polars as pl
 
 from headwater.errors import MisuseError
 from headwater.streams._errors import RESET_HINT, StateError
+from headwater.streams._operators.headers import HEADERS
 from headwater.streams._operators.inputs import Repartition, Source, TableSource
 from headwater.streams._operators.node import Node, Output, Step
 from headwater.streams._operators.outputs import OutputRepartition, Sink
@@ -36,6 +37,7 @@ class JobPlan:
     Attributes:
         count: the number of tasks, and of the partitions of internal topics.
         keyed: the inputs with several partitions whose keys decide which task has the state of a row.
+        with_headers: the nodes whose rows can reach an output with their headers.
         peers: for each source whose event time matters, those that share a window with it, including itself.
         span_ms: how far a clock must pass the newest record to close all its windows.
         definition: everything that the stored state depends on.
@@ -47,6 +49,8 @@ class JobPlan:
         self.sources = [node for node in nodes if isinstance(node, Source) and node not in self.tables]
         self.repartitions = [node for node in nodes if isinstance(node, Repartition)]
         self.sinks = [node for node in nodes if isinstance(node, Sink)]
+        before_outputs = chain.from_iterable(sink.lineage() for sink in self.sinks if sink.keeps_headers)
+        self.with_headers = {node for node in before_outputs if node.is_single}
         self.inputs: list[Source | Repartition] = sorted([*self.sources, *self.repartitions], key=nodes.index)
         self.count = max((partitions[node.topic] for node in self.sources), default=1)
         self.partitions: dict[Node, int] = {
@@ -201,7 +205,7 @@ class Task:
             batches = [rows[parent] for parent in node.parents]
             step.watermark = min((watermarks[parent] for parent in node.parents), default=END)
             if isinstance(node, Source):
-                rows[node] = self._read(node, records[node], output) if node in records else node.empty
+                rows[node] = self._read(node, records[node], step) if node in records else node.empty
                 if node in self._markers:
                     rows[node] = pl.concat([self._markers.pop(node), rows[node]])
                 watermarks[node] = self.clock(node)
@@ -216,11 +220,13 @@ class Task:
                 watermarks[node] = node.watermark(step.watermark)
         return step
 
-    def _read(self, source: Source, records: pl.DataFrame, output: Output) -> pl.DataFrame:
+    def _read(self, source: Source, records: pl.DataFrame, step: Step) -> pl.DataFrame:
+        if HEADERS in records:
+            records = step.headers.take(records.with_columns(pl.lit(source.topic).alias("@@topic")))
         if isinstance(source, ChangeSource):
-            return source.changes(records, output)
+            return source.changes(records, step.output)
         offset = self.checkpoint.clock_offsets.get(source.name)
-        rows = source.rows(records, output, self.clock(source), offset, is_timed=source in self.plan.timed)
+        rows = source.rows(records, step.output, self.clock(source), offset, is_timed=source in self.plan.timed)
         if len(rows):
             if source in self.plan.keyed:
                 source.require_default_partitioner(rows, self.plan.partitions[source])
@@ -231,6 +237,8 @@ class Task:
 
     def _send(self, node: Repartition, rows: pl.DataFrame, step: Step) -> None:
         """Writes the rows, and after them the watermark, which also goes to the partitions that get no rows."""
+        if node in self.plan.with_headers and (headers := step.headers.of(rows)) is not None:
+            rows = rows.with_columns(headers)
         chunks = node.chunks(step, rows, self.plan.count)
         records = []
         for partition, encoded in chunks.items():

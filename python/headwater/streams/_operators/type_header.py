@@ -22,7 +22,7 @@ def type_header(rows: pl.DataFrame, schema: pl.Schema) -> pl.Expr | None:
     }
     if not hidden:
         return None
-    return pl.concat_list(pl.struct(key=pl.lit(HEADER), value=pl.lit(_fields(hidden))))
+    return pl.concat_list(pl.struct(key=pl.lit(HEADER), value=pl.lit(_fields(hidden).encode())))
 
 
 def _fields(schema: dict[str, Any]) -> str:

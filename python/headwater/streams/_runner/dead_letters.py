@@ -1,7 +1,6 @@
 """Turns the rejected rows of a job into dead letters.
 
-The headers of their records are fetched again. Carrying them with every row would slow down jobs without bad records,
-and enlarge the state and the repartition topics.
+The headers of their records are fetched again, because a job only reads headers for its outputs, and never stores them.
 """
 
 from __future__ import annotations

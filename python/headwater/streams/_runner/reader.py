@@ -21,6 +21,7 @@ from headwater._sources.resuming import History, resume
 from headwater.errors import HeadwaterError
 from headwater.streams._errors import log
 from headwater.streams._mistakes import Sample
+from headwater.streams._operators.headers import HEADERS
 from headwater.streams._operators.inputs import ACTION, TOMBSTONE, Repartition, Source, TableSource
 from headwater.streams._operators.node import RAW, RAW_KEY, REASON, Output
 from headwater.streams._operators.order import REMOVALS
@@ -47,7 +48,13 @@ class Reader:
     """Reads some partitions of one input."""
 
     def __init__(
-        self, settings: Settings, node: Source | Repartition, *, on_gap: str = "none", is_sampled: bool = True
+        self,
+        settings: Settings,
+        node: Source | Repartition,
+        *,
+        on_gap: str = "none",
+        is_sampled: bool = True,
+        with_headers: bool = False,
     ) -> None:
         self.node = node
         self._settings = settings
@@ -64,6 +71,8 @@ class Reader:
                 self._columns["__action"] = ACTION
             if settings.dead_letters:
                 self._columns |= {"__key_bytes": RAW_KEY, "__value": RAW}
+            if with_headers:
+                self._columns["__headers"] = HEADERS
             if _TYPE in node.fields:
                 self._columns[_TYPE] = "@@type"
         self._sample = Sample(settings.name, node) if is_sampled and isinstance(node, Source) else None
@@ -168,6 +177,8 @@ class Reader:
         records = pl.DataFrame(batch).rename(self._columns)
         if isinstance(node, Source):
             records = self._named(records, node)
+        if HEADERS in records and not records[HEADERS].list.len().max():
+            records = records.drop(HEADERS)
         if self._envelope:
             self._envelope.add(records)
         if self._sample:

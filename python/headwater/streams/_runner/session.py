@@ -62,7 +62,9 @@ class Session:
         self._idle_checked_at = 0.0
         # The last time for which a partition of a table was checked for being idle.
         self._awaited_times: dict[tuple[Node, int], int] = {}
-        self._readers: dict[Node, Reader] = {node: Reader(settings, node) for node in plan.inputs}
+        self._readers: dict[Node, Reader] = {
+            node: Reader(settings, node, with_headers=node in plan.with_headers) for node in plan.inputs
+        }
         self._tables = [TableReader(settings, table, admin) for table in plan.tables]
         self._tables_read_at = time.monotonic()
         # The output of the next transaction. Loading a table can add dead letters to it.
