@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import time
 import warnings
 from collections.abc import Iterator
 from dataclasses import replace
@@ -20,15 +21,21 @@ from pyspark_headwater.errors import SourceError, import_headwater, warn, with_o
 from pyspark_headwater.inference import fields_of, scan_options
 from pyspark_headwater.kafka_settings import RETRY_FIRST_TOKEN
 from pyspark_headwater.loss import report_loss, report_losses
+from pyspark_headwater.offsets import Offsets
 from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.planning import Task
 from pyspark_headwater.record_types import check_record_types
 from pyspark_headwater.schema import Layout
 from pyspark_headwater.stream_types import check_same_types, types_of
+from pyspark_headwater.tombstones import check_tombstones
 from pyspark_headwater.zones import instants, session_zone
 
 #: The most memory of the small batches that are copied into one.
 JOINED_BYTES_MAX = 1 << 20
+#: How long a task waits for an open transaction, unless the user sets `kafka.default.api.timeout.ms`.
+TRANSACTION_WAIT_MS = 60_000
+#: How often it looks whether the transaction has ended.
+TRANSACTION_POLL_SECONDS = 0.2
 #: Python has one handler of warnings for all threads, and Sail runs several tasks in one process.
 _CATCHING_WARNINGS = threading.Lock()
 _OMITTED_KEYS = "the query leaves out the keys of `{}`; to keep them, set `includeColumns=__key`"
@@ -78,6 +85,7 @@ def _read_topics(task: Task, layout: Layout, read: ReadOptions, origin: Origin |
         with without_traceback(f"reading {_named(own)}"):
             origin = origin or _open(task, read)
             for batch in _read_topic(own, layout, read, origin):
+                check_tombstones(batch, topic, layout)
                 if layout.omits_keys and batch.column("__key").null_count < len(batch):
                     _warn_once(layout.plan_id, _OMITTED_KEYS.format(topic))
                 if layout.compares_types:
@@ -88,11 +96,32 @@ def _read_topics(task: Task, layout: Layout, read: ReadOptions, origin: Origin |
 def _open(task: Task, read: ReadOptions) -> Origin:
     """Looks up all topics of a task together, and fetches their first records."""
     ranges = {(part.topic, part.partition): (part.start, part.end) for part in task.ranges}
-    origin = open_origin(read, first=False, only=ranges)
+    origin = _open_when_visible({partition: end for partition, (_, end) in ranges.items()}, read)
     # Fetching ahead only helps with several topics. A single plan needs as many requests, and sizes them better.
     if len({topic for topic, _ in ranges}) > 1:
         origin.fetch_ahead(ranges)
     return origin
+
+
+def _open_when_visible(ends: Offsets, read: ReadOptions) -> Origin:
+    """Waits until no open transaction hides records before these offsets.
+
+    A stream repeats the unfinished batch of its checkpoint, which may have been planned with `read_uncommitted`. The
+    next batch begins after these offsets, so a task that ended at the transaction would lose the records in between.
+    """
+    deadline = time.monotonic() + int(read.settings.get("default_api_timeout_ms", TRANSACTION_WAIT_MS)) / 1000
+    while True:
+        origin = open_origin(read, first=False, only=ends)
+        messages = origin.open_transactions(ends)
+        if not messages:
+            return origin
+        if time.monotonic() >= deadline:
+            raise SourceError(
+                f"the unfinished batch of the checkpoint cannot be completed: {messages[0]}",
+                hint="start the query again when the transaction has ended, or set "
+                "`kafka.isolation.level=read_uncommitted`",
+            )
+        time.sleep(TRANSACTION_POLL_SECONDS)
 
 
 def _named(task: Task) -> str:

@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping
 from typing import Any
 
+from pyspark_headwater.checkpoints import by_topic
 from pyspark_headwater.clients import connections
 from pyspark_headwater.errors import OptionError, import_headwater, warn
 from pyspark_headwater.kafka_settings import admin_settings
@@ -58,6 +59,14 @@ class Origin(ABC):
     @abstractmethod
     def at_times(self, times: Mapping[TopicPartition, int]) -> dict[TopicPartition, int | None]:
         """Returns the first offset of each partition with at least the given timestamp in ms; None if there is none."""
+
+    @abstractmethod
+    def has_reached(self, partition: TopicPartition, offset: int) -> bool:
+        """Returns whether a partition is written up to this offset after its `end`, which an open transaction hides."""
+
+    @abstractmethod
+    def open_transactions(self, ends: Mapping[TopicPartition, int | None]) -> list[str]:
+        """Returns messages about the transactions that hide records before these offsets; None is the end of a log."""
 
     def existing(self, partitions: Collection[TopicPartition]) -> list[TopicPartition]:
         """Returns those of the partitions that exist."""
@@ -119,7 +128,7 @@ class Cluster(Origin):
         self._read = read
         shared = connections(read.bootstrap, read.settings)
         subscription = read.subscription if only is None else Assigned(tuple(only))
-        self._snapshot = ClusterSnapshot(shared, _chosen(subscription, shared, read), read.scan_settings)
+        self._snapshot = ClusterSnapshot(shared, _chosen(subscription, shared, read), read.settings)
         #: The first offset and the end of each partition, by topic.
         self._ranges: dict[str, dict[int, tuple[int, int]]] = {}
         for topic, (topic_id, ranges) in self._snapshot.topics.items():
@@ -147,6 +156,19 @@ class Cluster(Origin):
     def at_times(self, times: Mapping[TopicPartition, int]) -> dict[TopicPartition, int | None]:
         return self._snapshot.offsets_for_times(dict(times))
 
+    def has_reached(self, partition: TopicPartition, offset: int) -> bool:
+        topic, number = partition
+        return not self.plan(topic, partitions=[number], start={number: offset}, on_data_loss="warn").losses
+
+    def open_transactions(self, ends: Mapping[TopicPartition, int | None]) -> list[str]:
+        visible = self.end(self.existing(ends))
+        doubtful = {at: end for at, end in ends.items() if at in visible and (end is None or end > visible[at])}
+        messages = []
+        for topic, own in by_topic(doubtful).items():
+            named = {number: end for number, end in own.items() if end is not None}
+            messages += self.plan(topic, partitions=[*own], end=named or None, on_data_loss="warn").shortfalls
+        return messages
+
 
 def _chosen(subscription: Subscription, shared: Any, read: ReadOptions) -> dict[str, list[int] | None]:
     """Returns the topics of a subscription with their partitions, or None for all of them."""
@@ -155,7 +177,7 @@ def _chosen(subscription: Subscription, shared: Any, read: ReadOptions) -> dict[
     if isinstance(subscription, Topics):
         return dict.fromkeys(subscription.names)
     if isinstance(subscription, Pattern):
-        names = topic_names(shared, read.scan_settings)
+        names = topic_names(shared, read.settings)
         return dict.fromkeys(name for name in names if subscription.regex.search(name))
     return dict(subscription.by_topic())
 
@@ -194,9 +216,17 @@ class Backup(Origin):
     def at_times(self, times: Mapping[TopicPartition, int]) -> dict[TopicPartition, int | None]:
         found: dict[TopicPartition, int | None] = {}
         for (topic, number), time_ms in times.items():
-            first, end = self._ranges(topic, partitions=[number], start=f"@{time_ms}")[number]
+            first, end = self._ranges(topic, partitions=[number], start=f"@{time_ms}", on_data_loss="warn")[number]
             found[topic, number] = first if first < end else None
         return found
+
+    def has_reached(self, partition: TopicPartition, offset: int) -> bool:
+        # The transactions of a manifest never end.
+        return False
+
+    def open_transactions(self, ends: Mapping[TopicPartition, int | None]) -> list[str]:
+        # `partitions_of` reports them.
+        return []
 
     def _offsets(self, partitions: Collection[TopicPartition], side: int) -> Offsets:
         topics = {topic for topic, _ in partitions}
@@ -217,7 +247,7 @@ def plan_of(topic: str, read: ReadOptions, **options: Any) -> Any:
 def _plan(topic: str, cluster: Any, read: ReadOptions, options: dict[str, Any]) -> Any:
     from headwater._integration import ReadPlan
 
-    return ReadPlan(topic, cluster, config=read.scan_settings, **options)
+    return ReadPlan(topic, cluster, config=read.settings, **options)
 
 
 def with_timeout(settings: Mapping[str, str], timeout_ms: int) -> dict[str, str]:

@@ -163,7 +163,7 @@ def _scan_options(read: ReadOptions, topic: str) -> dict[str, Any]:
         "bad_rows": read.bad_rows,
         "on_data_loss": "fail" if read.fail_on_data_loss else "warn",
         "threads": read.threads,
-        "config": read.scan_settings,
+        "config": read.settings,
     }
 
 

@@ -122,14 +122,14 @@ def resolve(bound: Bound, partitions: Collection[TopicPartition], brokers: Origi
 
 def times_between(start: Bound, end: Bound, partition: TopicPartition) -> tuple[int | None, int | None]:
     """Returns the first timestamp that a batch reads in a partition and the first that it leaves out, or None."""
-    since_ms = _time_of(start, partition)
-    until_ms = _time_of(end, partition)
+    since_ms = time_of(start, partition)
+    until_ms = time_of(end, partition)
     if until_ms is not None:
         until_ms = max(until_ms, since_ms or 0)
     return since_ms, until_ms
 
 
-def _time_of(bound: Bound, partition: TopicPartition) -> int | None:
+def time_of(bound: Bound, partition: TopicPartition) -> int | None:
     """Returns the time of a bound in a partition, in ms; None if it has none there."""
     if isinstance(bound, AtTime):
         return bound.ms

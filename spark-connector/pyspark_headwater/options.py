@@ -177,12 +177,6 @@ class ReadOptions:
             parts.append("key")
         return parts
 
-    @property
-    def scan_settings(self) -> dict[str, str]:
-        """The settings for `headwater.scan`, by default with the isolation level of spark-sql-kafka for a cluster."""
-        is_stored = self.snapshot or self.lake
-        return {"isolation_level": "read_committed" if is_stored else "read_uncommitted", **self.settings}
-
     @classmethod
     def parse(cls, options: Mapping[str, str], use: Use) -> ReadOptions:
         """Parses the options of a batch or streaming read.

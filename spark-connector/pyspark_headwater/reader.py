@@ -16,8 +16,9 @@ from pyspark_headwater.batches import read_task
 from pyspark_headwater.checkpoints import in_topic
 from pyspark_headwater.cluster import Origin, open_origin
 from pyspark_headwater.errors import OptionError, warn, without_traceback
-from pyspark_headwater.loss import held, report_loss
+from pyspark_headwater.loss import held, report_expired_start, report_loss, warn_of_open_transactions
 from pyspark_headwater.offsets import (
+    LATEST,
     AtOffsets,
     AtTime,
     AtTimes,
@@ -115,7 +116,7 @@ class BatchReader(SentToWorkers, DataSourceReader):
             else:
                 report_loss(deleted, read)
             return []
-        starts, ends = self._bounds([partition], cluster, limits.start)
+        starts, ends = self._bounds([partition], cluster, limits.start, is_last=limits.end == sys.maxsize)
         start = starts[partition]
         end = ends[partition]
         if 0 < limits.start < start and not isinstance(read.start, AtOffsets):
@@ -127,25 +128,41 @@ class BatchReader(SentToWorkers, DataSourceReader):
         return ranges(*self._bounds(partitions, cluster))
 
     def _bounds(
-        self, partitions: Collection[TopicPartition], cluster: Origin, skip: int = 0
+        self, partitions: Collection[TopicPartition], cluster: Origin, skip: int = 0, *, is_last: bool = True
     ) -> tuple[Offsets, Offsets]:
         """Returns the offsets that the options now select, and reports those that are missing.
 
         Args:
             skip: the offsets before this one belong to other tasks, so their deletion is no loss for this task.
+            is_last: whether no other task reads later offsets, so that this one reports an early end.
         """
         read = self.read_options
+        if not skip:
+            report_expired_start(partitions, cluster, read)
         start = resolve(read.start, partitions, cluster)
         end = self._ends(partitions, cluster)
         if isinstance(read.start, AtOffsets) and isinstance(read.end, AtOffsets):
             for partition, first in start.items():
-                if first > end[partition]:
+                ends_at_latest = read.end.offsets[partition] == LATEST
+                if first > end[partition] and not (ends_at_latest and cluster.has_reached(partition, first)):
                     raise OptionError(
                         f"option {read.start.option}: {named(partition)} would start at offset {first}, after its end "
                         f"at {end[partition]}"
                     )
         start = {partition: max(offset, skip) for partition, offset in start.items()}
-        return held(read.start, start, cluster, read), held(read.end, end, cluster, read)
+        start = held(read.start, start, cluster, read)
+        end = held(read.end, end, cluster, read)
+        return start, self._visible(end, cluster, warns=is_last)
+
+    def _visible(self, ends: Offsets, cluster: Origin, *, warns: bool) -> Offsets:
+        """Returns the ends that no open transaction precedes. With `warns`, says so if one ends the read."""
+        bound = self.read_options.end
+        visible = cluster.end(ends)
+        if warns:
+            named_ends = bound.offsets if isinstance(bound, AtOffsets) else {}
+            is_open = {at: end == visible[at] and named_ends.get(at, LATEST) == LATEST for at, end in ends.items()}
+            warn_of_open_transactions({at: None if is_open[at] else end for at, end in ends.items()}, cluster)
+        return {at: min(end, visible[at]) for at, end in ends.items()}
 
     def _ends(self, partitions: Collection[TopicPartition], cluster: Origin) -> Offsets:
         read = self.read_options

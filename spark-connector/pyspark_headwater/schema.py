@@ -6,8 +6,9 @@ all columns nullable. Buffers are passed on without a copy wherever the types ma
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, cast
 from uuid import UUID, uuid4
 
@@ -148,6 +149,25 @@ def _map_fields(kind: Any, other: Any, change: Callable[[StructField, StructFiel
     return cast(DataType, kind)
 
 
+class Tombstones(Enum):
+    """The tombstones that a DataFrame can have. `tombstones.py` stops at the others."""
+
+    ALL = auto()
+    KEYLESS = auto()
+    NONE = auto()
+
+    @classmethod
+    def of(cls, sources: Sequence[str | int], chosen: Collection[str | int]) -> Tombstones:
+        """Returns those that the columns `sources` show, of which the user has named `chosen`."""
+        markers = {"__tombstone", "__action", "__value"}
+        has_fields = any(isinstance(source, int) for source in sources)
+        if not has_fields or not markers.isdisjoint(chosen):
+            return cls.ALL
+        if markers.isdisjoint(sources):
+            return cls.NONE
+        return cls.ALL if "__key" in sources or "__key_bytes" in sources else cls.KEYLESS
+
+
 @dataclass(frozen=True)
 class Layout:
     """Maps the columns of `headwater.scan` to those of a DataFrame."""
@@ -169,6 +189,9 @@ class Layout:
     compares_types: bool = False
     #: Whether the default columns lack `__key`, so that a key needs a warning.
     omits_keys: bool = False
+    tombstones: Tombstones = Tombstones.ALL
+    #: Whether the columns come from `.schema(…)`.
+    has_own_schema: bool = False
     #: The fields of a stream whose types are inferred, and so must be kept from changing.
     stream_fields: Fields | None = None
     plan_id: UUID = field(default_factory=uuid4)
@@ -234,7 +257,18 @@ class Layout:
         has_types = not (is_plain_json or read.value_format == "csv" or read.decoding.value_definition)
         compares_types = bool(only_type or (has_types and isinstance(values, pa.Schema) and "__type" not in sources))
         omits_keys = known is not None and "__key" not in sources and "__key_bytes" not in sources
-        return cls(arrow_schema(schema), tuple(sources), values, keys, bad_rows, only_type, compares_types, omits_keys)
+        return cls(
+            arrow=arrow_schema(schema),
+            sources=tuple(sources),
+            values=values,
+            keys=keys,
+            bad_rows=bad_rows,
+            only_type=only_type,
+            compares_types=compares_types,
+            omits_keys=omits_keys,
+            tombstones=Tombstones.of(sources, sources if known is None else read.include_columns),
+            has_own_schema=known is None,
+        )
 
     @property
     def columns(self) -> list[str]:
@@ -246,6 +280,8 @@ class Layout:
             names.append("__type")
         if self.omits_keys:
             names.append("__key")
+        if self.tombstones is Tombstones.NONE:
+            names.append("__tombstone")
         # `__fields` selects all fields in order, followed by the columns for bad values.
         return names if self.values is None else [*names, "__fields"]
 

@@ -32,7 +32,7 @@ from pyspark_headwater.errors import (
 )
 from pyspark_headwater.group_offsets import GroupOffsets
 from pyspark_headwater.latest import Moment
-from pyspark_headwater.loss import held, report_loss, report_losses
+from pyspark_headwater.loss import held, report_expired_start, report_loss, report_losses, warn_of_open_transactions
 from pyspark_headwater.offsets import Offsets, check_partitions, named, resolve
 from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.pickling import SentToWorkers
@@ -64,6 +64,7 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         self.layout = layout
         self._started = started
         self._has_reached_cluster = False
+        self._has_looked_up = False
         self._group_offsets = GroupOffsets(read)
         #: The end offsets of a run with Trigger.AvailableNow; None with other triggers.
         self._target: Offsets | None = None
@@ -181,6 +182,12 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
     def _look_up(self) -> Cluster:
         cluster = Cluster(self.read_options, first=not self._has_reached_cluster)
         self._has_reached_cluster = True
+        if not self._has_looked_up:
+            # Spark does not always say whether this run ends after the present records. One that continues gets the
+            # records of later transactions when they end.
+            self._has_looked_up = True
+            partitions = cluster.subscribed(self.read_options.subscription, gone=None)
+            warn_of_open_transactions(dict.fromkeys(partitions), cluster)
         return cluster
 
     def _beginning(self) -> Checkpoint:
@@ -188,6 +195,7 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         cluster = self._look_up()
         partitions = cluster.subscribed(read.subscription)
         check_partitions(read.start, partitions)
+        report_expired_start(partitions, cluster, read)
         first = held(read.start, resolve(read.start, partitions, cluster), cluster, read)
         if self._started is not None:
             first |= self._started.latest(read.start, partitions, cluster)

@@ -175,9 +175,10 @@ def test_read_committed_returns_committed_records(
     read: Read, bootstrap: str, topic: str, events: list[TopicRow]
 ) -> None:
     committed = write_transactions(bootstrap, topic)
-    rows = spark_rows(read(subscribe=topic, **{"kafka.isolation.level": "read_committed"}))
+    rows = spark_rows(read(subscribe=topic))
     assert sorted(row.value or b"" for row in rows) == sorted([row.value or b"" for row in events] + committed)
-    assert len(spark_rows(read(subscribe=topic))) == len(events) + 2 * len(committed)
+    everything = read(subscribe=topic, **{"kafka.isolation.level": "read_uncommitted"})
+    assert len(spark_rows(everything)) == len(events) + 2 * len(committed)
 
 
 def test_a_filter_does_not_change_later_queries(

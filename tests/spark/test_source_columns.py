@@ -9,6 +9,7 @@ import headwater
 import pyarrow as pa
 import pytest
 from pyspark.sql.types import StructType
+from pyspark_headwater.errors import SourceError
 from support.spark.rows import scan_rows
 from support.spark.without_jvm import Frame, Query, write
 
@@ -156,3 +157,32 @@ def test_a_stream_passes_on_keys_headers_and_later_tombstones(
         (b"a", None, ()),
     ]
     assert [row.timestamp_ms == 1000 for row in rows] == [has_metadata] * 3
+
+
+@pytest.mark.parametrize(
+    "types", [{"valueSchema": "n long"}, {"valueFormat": "string"}, {"schemaInference": "true"}, {}], ids=str
+)
+def test_a_tombstone_never_loses_its_key(bootstrap: str, topic: str, types: dict[str, str]) -> None:
+    send(bootstrap, topic, {"n": 1})
+    options = {"subscribe": topic, **JSON, **types}
+    default, keeping, skipping = (
+        Frame(bootstrap, **options, includeColumns=names) for names in ("", "__key,__tombstone", "__tombstone")
+    )
+    send(bootstrap, topic, None, key="a")
+    with pytest.raises(SourceError, match=rf"(?s){topic}-1 has a tombstone at offset 1.*=__key,__tombstone.*to skip"):
+        default.rows()
+    assert keeping.rows("__key", "__tombstone") == [(None, False), (b"a", True)]
+    assert skipping.rows("__tombstone") == [(False,), (True,)]
+
+
+def test_a_schema_without_the_column_of_tombstones_stops_at_one(bootstrap: str, topic: str) -> None:
+    send(bootstrap, topic, {}, key="a")
+    schema = StructType().add("n", "long").add("__key", "binary")
+    query = Query(bootstrap, schema, subscribe=topic, **JSON)
+    assert query.run() == [{"n": None, "__key": b"a"}]
+    send(bootstrap, topic, None, key="a")
+    with pytest.raises(SourceError, match=r"(?s)tombstone at offset 1.*`__key binary, __tombstone boolean` to the"):
+        query.run()
+    frame = Frame(bootstrap, schema.add("__tombstone", "boolean"), subscribe=topic, **JSON)
+    assert frame.rows("__key", "__tombstone") == [(b"a", False), (b"a", True)]
+    assert len(Frame(bootstrap, StructType().add("__offset", "long"), subscribe=topic, **JSON).rows("__offset")) == 2

@@ -52,11 +52,11 @@ def records_of(query: Query) -> list[tuple[str, int, bytes]]:
 @pytest.mark.parametrize(
     ("count", "value_bytes", "more", "requests_max"),
     [
-        (1, 10, {}, 8),
-        (20, 10, {}, 8),
-        (20, 10, {"kafka.isolation.level": "read_committed"}, 10),
+        (1, 10, {}, 10),
+        (20, 10, {}, 10),
+        (20, 10, {"kafka.isolation.level": "read_uncommitted"}, 8),
         # These batches exceed what the first fetch asks of a partition.
-        (8, 100_000, {}, 12),
+        (8, 100_000, {}, 14),
     ],
 )
 def test_the_cost_of_a_batch(
@@ -73,7 +73,7 @@ def test_the_cost_of_a_batch(
     assert relay.round_trips <= relay.requests <= requests_max
     relay.reset()
     assert query.run() == []
-    assert (relay.connections, relay.requests) == (0, 3 + len(more))
+    assert (relay.connections, relay.requests) == (0, 4 - len(more))
 
 
 @pytest.mark.parametrize(("partitions", "busy", "new_bytes"), [(4, 4, 200_000), (48, 1, 16_000), (12, 1, 1)])
@@ -265,7 +265,7 @@ def test_the_tasks_of_a_stream_fetch_a_schema_once(distant: Any) -> None:
         write(relay.address, typed, [{"n": number}], topic=topic, valueFormat="avro")
         relay.reset()
         assert query.run() == [{"n": number}]
-    assert (relay.connections, relay.requests <= 8) == (0, True)
+    assert (relay.connections, relay.requests <= 10) == (0, True)
 
 
 def test_clients_are_not_shared_between_logins(tmp_path: Path) -> None:

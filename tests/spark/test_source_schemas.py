@@ -117,7 +117,7 @@ def test_record_types_and_optional_columns(shop: Shop) -> None:
     shop.send("a", None)
     with pytest.raises(SourceError, match=r"`shop.Refunded`.*\nhint: .*includeColumns=__type"):
         early.rows("id")
-    chosen = StructType().add("id", "long").add("__type", "string")
+    chosen = StructType().add("id", "long").add("__type", "string").add("__tombstone", "boolean")
     for frame in (prepared, shop.load(), shop.load(chosen), shop.load(valueSchema="id long", includeColumns="__type")):
         assert frame.rows("id", "__type") == [(1, "shop.Paid"), (1, "shop.Refunded"), (None, None)]
     names = ["__key_bytes", "__value", "__tombstone", "__schema_id"]
@@ -127,7 +127,9 @@ def test_record_types_and_optional_columns(shop: Shop) -> None:
     assert shop.load(StructType([frame.schema[name] for name in names])).rows(*names) == expected
 
 
-@pytest.mark.parametrize("chosen", [{"valueSchema": "id long"}, {"schema": StructType().add("id", "long")}])
+@pytest.mark.parametrize(
+    "chosen", [{"valueSchema": "id long"}, {"schema": StructType().add("id", "long").add("__tombstone", "boolean")}]
+)
 def test_record_types_are_compared_across_tasks(shop: Shop, capsys: pytest.CaptureFixture[str], chosen: Any) -> None:
     shop.send("a", None)
     shop.send("a", shop.avro("shop.Paid", "Paid", id=1))

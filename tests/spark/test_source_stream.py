@@ -40,7 +40,7 @@ def test_a_stream_continues_after_a_restart(stream: Stream, bootstrap: str, topi
 
 def test_read_committed_returns_committed_records(stream: Stream, bootstrap: str, topic: str) -> None:
     committed = write_transactions(bootstrap, topic)
-    stream.run(**{"kafka.isolation.level": "read_committed"})
+    stream.run()
     assert sorted(row.value or b"" for row in spark_rows(stream.rows())) == committed
 
 

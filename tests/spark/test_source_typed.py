@@ -243,8 +243,8 @@ def test_every_simple_type_of_spark(spark: SparkSession, read: Read, bootstrap: 
     )
     produce(bootstrap, topic, [value + '"inner":{"a":1,"b":[1.5,null]}}', None])
     schema = ", ".join(f"{name} {kind}" for name, kind in types.items())
-    frame = read(f"{schema}, __offset long").where("__offset >= 9").orderBy("__offset")
-    assert [field.dataType.simpleString() for field in frame.drop("__offset").schema] == list(types.values())
+    frame = read(f"{schema}, __offset long, __tombstone boolean").where("__offset >= 9").orderBy("__offset")
+    assert [field.dataType.simpleString() for field in frame.schema][:-2] == list(types.values())
     full, tombstone = frame.selectExpr("cast(t as string) at", "*").collect()
     assert full.at == "2024-02-29 12:00:00"
     assert (full.b, full.i, full.l, full.d, full.s, str(full.day), str(full.m)) == (

@@ -12,6 +12,7 @@
 pub(crate) mod bound;
 pub(crate) mod compaction;
 pub(crate) mod error;
+pub(crate) mod expiry;
 pub(crate) mod extent;
 mod history;
 pub(crate) mod host;

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! A bound with offsets is a checkpoint, so [`resume`] decides about it. A start time gives the first offset through the
-//! time index. An end time gives no last offset, because the index only knows the largest timestamps: an older record
-//! can follow anywhere, unless the plan has a grace period.
+//! time index, and [`expiry`] finds what it has lost. An end time gives no last offset, because the index only knows the
+//! largest timestamps: an older record can follow anywhere, unless the plan has a grace period.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -16,14 +16,16 @@ use std::sync::Arc;
 use headwater_client::checkpoint::{
     Checkpoint, Compaction, LastRecords, Loss, LossKind, Outcome, Resumed, TopicState, resume,
 };
+use headwater_client::held_back_warning;
+use headwater_record::TopicPartition;
 
 use super::bound::OffsetBound::BeforeEnd;
 use super::bound::ScanBound;
-use super::compaction;
 use super::error::ScanError;
 use super::extent::{Extent, PartitionExtent, accept, check_partitions, first_offsets_at_time};
 use super::history::{records_at, search_for_rollbacks};
 use super::plan::ScanPlan;
+use super::{compaction, expiry};
 use crate::interrupt::Interrupt;
 use crate::sources::error::PartitionError;
 use crate::sources::{Bounds, Topic, TopicSource};
@@ -57,6 +59,7 @@ impl Extent {
             planner.resume_start(source, &found)?;
         planner.losses = losses;
         let end_offsets = planner.resume_end(source, &found, &start_offsets)?;
+        planner.losses.extend(expiry::losses(&plan.start, source, &found, &*plan.interrupt).map_err(failed)?);
         let range = |(partition, bounds)| {
             let [first, last] =
                 [&start_offsets, &end_offsets].map(|offsets| offsets.get(&partition).copied());
@@ -117,8 +120,8 @@ struct Planner<'a> {
     topic: TopicState,
     losses: Vec<Loss>,
     assumption: Option<String>,
-    /// The partitions that end early because of an open transaction.
-    held_back: Vec<String>,
+    /// The offsets that open transactions hide.
+    held_back: Vec<(TopicPartition, Range<i64>)>,
     /// The partitions that may end early, by reason.
     shortfalls: BTreeMap<&'static str, Vec<String>>,
 }
@@ -298,7 +301,7 @@ impl<'a> Planner<'a> {
         let first = first.unwrap_or(bounds.start).min(bounds.high_watermark);
         let last = last.unwrap_or(i64::MAX).min(bounds.high_watermark);
         if last > bounds.end.max(first) {
-            self.held_back.push(format!("{topic}-{partition} at offset {} of {last}", bounds.end));
+            self.held_back.push((TopicPartition::new(Arc::clone(topic), partition), bounds.end..last));
         }
         first..last.min(bounds.end).max(first)
     }
@@ -311,11 +314,7 @@ impl<'a> Planner<'a> {
             warnings
                 .push(format!("no partition reaches the end offset {end}; the longest ends at {longest}"));
         }
-        if !self.held_back.is_empty() {
-            let places = listed(&self.held_back, ", ");
-            warnings
-                .push(format!("later records are left out because a transaction is still open: {places}"));
-        }
+        warnings.extend(held_back_warning(&self.held_back));
         for (reason, places) in &self.shortfalls {
             warnings.push(format!("later records may be missing because {reason}: {}", listed(places, ", ")));
         }

@@ -289,14 +289,23 @@ impl TableOptions {
                 projection = shorter;
             }
         }
-        // Without this column, a tombstone would look like `{}`. Polls do not get it, because their columns would
-        // change at the first deletion.
-        let has_tombstones = match self.infers(Part::Value) {
-            true => inferred.has_tombstones && coverage != Coverage::SoFar,
-            false => self.fields.is_some() && self.record.omits_unused && inferred.survey.has_tombstones,
+        Ok(if names.is_none() { self.showing_tombstones(projection, inferred) } else { projection })
+    }
+
+    /// Keeps a tombstone from looking like `{}` in the default columns. One that a sample has missed is an error.
+    fn showing_tombstones(&self, projection: Projection, inferred: &Inferred) -> Projection {
+        let is_surveyed = self.fields.is_some() && self.record.omits_unused;
+        let (has_tombstones, is_sampled) = match self.infers(Part::Value) {
+            true => (inferred.has_tombstones, self.sample().is_some()),
+            false => (is_surveyed && inferred.survey.has_tombstones, is_surveyed),
         };
-        let marks_tombstones = names.is_none() && has_tombstones;
-        Ok(if marks_tombstones { projection.with_tombstones() } else { projection })
+        if has_tombstones {
+            projection.with_tombstones()
+        } else if is_sampled && is_surveyed {
+            projection.rejecting_tombstones()
+        } else {
+            projection
+        }
     }
 
     /// Removes the columns that the table does not have by default.

@@ -183,6 +183,8 @@ pub struct Projection {
     schema: SchemaRef,
     /// The default columns that are left out because a survey has found them empty.
     pub(super) unused: Arc<[Column]>,
+    /// Whether a tombstone is an error, because it would look like a value whose fields are null.
+    pub(super) rejects_tombstones: bool,
 }
 
 impl Projection {
@@ -202,6 +204,7 @@ impl Projection {
             csv: None,
             schema,
             unused: [].into(),
+            rejects_tombstones: false,
         };
         empty.with_sources(columns.iter().map(|column| (ColumnSource::Record(*column), column.field(layout))))
     }
@@ -410,7 +413,7 @@ impl Projection {
             names.filter(|name| self.schema.fields().find(name).is_none()).filter_map(optional_column);
         let own =
             self.sources.iter().cloned().zip(self.schema.fields().iter().map(|field| Field::clone(field)));
-        self.with_sources(own.chain(added))
+        Projection { rejects_tombstones: false, ..self.with_sources(own.chain(added)) }
     }
 
     fn with_sources(&self, sources: impl IntoIterator<Item = (ColumnSource, Field)>) -> Projection {
@@ -418,8 +421,33 @@ impl Projection {
         Projection { sources: sources.into(), schema: Arc::new(Schema::new(fields)), ..self.clone() }
     }
 
-    /// Returns these columns, followed by `__tombstone`.
+    /// Returns these columns for a reader that cannot know whether tombstones will come. The default columns of decoded
+    /// values get `__tombstone`. Columns that the user has named stay as they are, and must show a tombstone if one comes.
+    #[must_use]
+    pub fn expecting_tombstones(self, are_named: bool) -> Projection {
+        match &self.typed {
+            None => self,
+            Some(_) if are_named => self.rejecting_tombstones(),
+            Some(_) => self.with_tombstones(),
+        }
+    }
+
+    /// Returns a projection that fails at a tombstone, if it has fields and no column that shows one.
+    #[must_use]
+    pub(crate) fn rejecting_tombstones(self) -> Projection {
+        let has_fields =
+            self.sources.iter().any(|source| matches!(source, ColumnSource::Field(Part::Value, ..)));
+        let shows_tombstones = self.sources.contains(&ColumnSource::Tombstone)
+            || self.has_actions()
+            || self.contains(Column::Value);
+        Projection { rejects_tombstones: has_fields && !shows_tombstones, ..self }
+    }
+
+    /// Returns these columns, followed by `__tombstone` unless they have it.
     pub(super) fn with_tombstones(&self) -> Projection {
+        if self.sources.contains(&ColumnSource::Tombstone) {
+            return self.clone();
+        }
         let fields = self.schema.fields().iter().map(|field| Field::clone(field));
         self.with_sources(self.sources.iter().cloned().zip(fields).chain(optional_column(TOMBSTONE)))
     }

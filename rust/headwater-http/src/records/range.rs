@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use headwater_arrow::sources::Cluster;
 use headwater_arrow::{Loss, LossKind, OffsetBound, ScanBound};
 use headwater_client::admin::{OffsetSpec, TopicDescription};
 use headwater_client::checkpoint::{TopicState, resume};
 use headwater_client::{Admin, ErrorCode, IsolationLevel};
 use headwater_record::{TopicPartition, Uuid};
 use serde::Deserialize;
+use tokio::runtime::Handle;
 
 use crate::callers::{Caller, LogRanges, log_ranges};
 use crate::error::{Error, Result, Warnings};
@@ -40,7 +42,7 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    /// Looks up the offsets. Fails if `start` names one that was deleted or never written.
+    /// Looks up the offsets. Fails if `start` names one that was deleted or never written, or a time that has expired.
     pub(crate) async fn find(
         caller: &Caller,
         topic: &str,
@@ -48,10 +50,39 @@ impl Selection {
         places: (&ScanBound, &ScanBound),
         isolation: IsolationLevel,
     ) -> Result<Self> {
-        Self::in_topic(&caller.briefly(), &caller.topic(topic).await?, partitions, places, isolation).await
+        let admin = caller.briefly();
+        let selection =
+            Self::in_topic(&admin, &caller.topic(topic).await?, partitions, places, isolation).await?;
+        if let Some(loss) = selection.expired(&admin, places.0).await?.first() {
+            return Err(Error::kafka(ErrorCode::OffsetOutOfRange, loss.to_string())
+                .hint("choose a later `start`, or `earliest` to read the records that are left"));
+        }
+        Ok(selection)
     }
 
-    /// Like [`find`](Self::find), for a topic that is already described.
+    /// Returns what a read from the time in `start` has lost in the available partitions.
+    async fn expired(&self, admin: &Admin, start: &ScanBound) -> Result<Vec<Loss>> {
+        if start.time_ms.is_none() {
+            return Ok(Vec::new());
+        }
+        let mut warnings = Warnings::default();
+        let names = self.ranges.keys().map(|partition| self.name(*partition)).collect();
+        let held = log_ranges(admin, names, &mut warnings).await?;
+        let logs = held.iter().map(|(name, log)| (name.partition, log.clone()));
+        let Some(expiry) = start.expiry(logs) else { return Ok(Vec::new()) };
+        let cluster = Cluster { admin: admin.clone(), runtime: Handle::current() };
+        let Some(expiry) = expiry.outside(cluster.retention(&self.topic).await?) else {
+            return Ok(Vec::new());
+        };
+
+        let mut lookup = Lookup { admin, held, isolation: IsolationLevel::ReadUncommitted, warnings };
+        let [any, later] = expiry.times_ms().map(ScanBound::time);
+        let oldest = lookup.offsets(&any, |held| held.start).await?;
+        let later = lookup.offsets(&later, |held| held.start).await?;
+        Ok(expiry.losses(&self.topic, |partition| oldest.get(&partition) == later.get(&partition)))
+    }
+
+    /// Like [`find`](Self::find), for a topic that is already described. A time that has expired is no error.
     pub(crate) async fn in_topic(
         admin: &Admin,
         described: &TopicDescription,

@@ -280,6 +280,7 @@ fn decode(
     let known = known.map_err(failure)?;
     // If the fields are inferred, the note about them also names the format, so no separate note is needed.
     let is_new = is_new && known.is_some();
+    let mut are_named = table.columns.is_some();
     let (projection, widened) = match known {
         Some(projection) => (projection, None),
         None => {
@@ -291,12 +292,14 @@ fn decode(
             let mut projection = table.inferred(&inferred, Coverage::SoFar);
             if projection.is_err() && (fetched.is_empty() || !inferred.has_values()) {
                 // Selected fields may only be unknown because no value has arrived yet.
+                are_named = false;
                 projection =
                     TableOptions { columns: None, ..table.clone() }.inferred(&inferred, Coverage::SoFar);
             }
             (projection.map_err(failure)?, (!fetched.is_empty()).then_some(inferred))
         }
     };
+    let projection = projection.expecting_tombstones(are_named);
     let batches = match decode_fetched(&projection, limits, fetched.iter().cloned()) {
         Ok((batches, end)) => {
             if let Some(end) = end {

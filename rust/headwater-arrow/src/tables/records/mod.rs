@@ -261,6 +261,12 @@ impl Columns {
         self.warn_of_omitted_columns();
         let start = all.rows - left;
         let (rows, [keys, values]) = self.decode(&all, start)?;
+        if self.projection.rejects_tombstones
+            && let Some(decoded) = &values
+            && let Some(row) = decoded.actions.iter().position(|action| *action == Action::Tombstone)
+        {
+            return Err(all.hidden_tombstone(start + row));
+        }
         let decoded =
             |part: &Part| if *part == Part::Key { &keys } else { &values }.as_ref().ok_or_else(not_collected);
         let actions = || match &values {
@@ -417,6 +423,17 @@ impl Collected {
             .with_hint(&format!("pass `{format}=\"bytes\"`"))
             .mentions(&format, Some("bytes"));
         Some(self.bad_value(reason, part, row, false))
+    }
+
+    /// Returns the error for a tombstone that no column would show.
+    fn hidden_tombstone(&self, row: usize) -> DecodeError {
+        let reason = "it is a tombstone, which would look like a row of nulls in these columns"
+            .with_hint(
+                "name `__key` and `__tombstone` beside the fields (`__fields`) in `columns`; then keep its row, or \
+                 skip the rows where `__tombstone` is true",
+            )
+            .mentions("columns", None);
+        self.bad_value(reason, Part::Value, row, false)
     }
 
     /// Adds the position of a row to its error.
