@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import operator
+import sys
 import threading
 import time as clock
 from bisect import bisect_right
@@ -16,10 +17,11 @@ from typing import Any, Literal, Self
 
 from headwater._arguments.durations import Duration, seconds
 from headwater._arguments.mistakes import explained
+from headwater._clients import at_exit
 from headwater._clients.types import ClusterLike
 from headwater._dataframes import conversion
 from headwater._display import html, notebook
-from headwater._headwater import Producer
+from headwater._headwater import Producer, report_loss
 from headwater._live.view import STOP_SECONDS, TIMEOUT_MS, BackgroundThread, CellDisplay, Picture
 from headwater._process.extras import require
 from headwater._runtime.progress_bars import Display
@@ -31,6 +33,10 @@ DEFAULT_RATE = 10
 STEP_SECONDS = 0.02
 STEP_ROWS_MAX = 50_000
 PICTURE_SECONDS = 0.25
+# A script that ends waits for a replay whose last row is due within this time.
+EXIT_SECONDS_MAX = 60
+# It gives up if a row that is due is not delivered within this time, as it does for a producer.
+DELIVERY_SECONDS = 5
 
 
 @explained
@@ -60,7 +66,8 @@ def replay(
     Experimental: it may change in any release.
 
     A notebook shows the progress below the cell. Running that cell again stops this replay, and starts a new one at the
-    first row. A script must call `wait`, because a replay ends with its process.
+    first row. A script that ends waits for the remaining rows if they are due within a minute. If rows stay unsent and
+    you have not called `stop`, it exits with status 1.
 
     Args:
         data: a DataFrame of pandas or Polars, an Arrow table, or anything else that `Producer.send_arrow` takes.
@@ -98,7 +105,7 @@ def replay(
         due = schedule.__getitem__
     columns = {"key": key, "value": value, "headers": headers, "partition": partition, "timestamp": timestamp}
     options = {**columns, "value_format": value_format, "schema_registry": schema_registry}
-    return Replay(topic, Producer(cluster, config=config), table, due, options)._start()
+    return Replay(topic, Producer(cluster, config=config), table, due, options)._start(cluster)
 
 
 class Replay:
@@ -182,10 +189,11 @@ class Replay:
         finally:
             terminal.finish(succeeded=True)
         if self._error:
+            at_exit.senders.pop(self, None)
             raise self._error
         return self.sent
 
-    def _start(self) -> Self:
+    def _start(self, cluster: ClusterLike) -> Self:
         """Sends the first row, whose error the caller gets, and then starts the thread."""
         try:
             self.refresh()
@@ -193,6 +201,8 @@ class Replay:
         except BaseException:
             self._close_producer()
             raise
+        if notebook.shell() is None and notebook.marimo() is None and not hasattr(sys, "ps1"):
+            at_exit.senders[self] = partial(self._finish_at_exit, cluster)
         self._thread.start(self._run, self._check_stop, self._finish)
         return self
 
@@ -212,6 +222,29 @@ class Replay:
     def _finish(self) -> None:
         self._show_progress(is_last=True)
         self._close_producer()
+        if not self._error:
+            at_exit.senders.pop(self, None)
+
+    def _finish_at_exit(self, _cluster: ClusterLike) -> None:
+        """Sends the remaining rows, or reports their loss. `_cluster` keeps a `Broker` of a function alive for that."""
+        if self._stopping.is_set() and not self._error:
+            return
+        has_crashed = hasattr(sys, "last_value")
+        if not has_crashed and self._seconds_until(self.total - 1) <= EXIT_SECONDS_MAX:
+            with suppress(KeyboardInterrupt):
+                self._wait_while_rows_arrive()
+        self.stop()
+        if self.sent < self.total:
+            problem = f"the process ends, and the replay to `{self._topic}` has sent only {self._progress()}"
+            hint = "hint: call wait() to send all rows, or stop() to end it early"
+            report_loss(f"{problem}: {self._error}" if self._error else f"{problem}\n{hint}")
+
+    def _wait_while_rows_arrive(self) -> None:
+        before = -1
+        while before < (sent := self.sent) < self.total:
+            before = sent
+            with suppress(Exception):
+                self.wait(self._seconds_until(sent) + DELIVERY_SECONDS)
 
     def _send_due_rows(self) -> None:
         elapsed = max(clock.monotonic() - self._began, 0)

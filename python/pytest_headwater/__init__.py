@@ -52,6 +52,12 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", f"{MARKER}(skip=[]): {description}")
 
 
+def pytest_unconfigure() -> None:
+    """Leaves the exit status to pytest, because a test may lose records on purpose."""
+    if at_exit := sys.modules.get("headwater._clients.at_exit"):
+        at_exit.keep_exit_status()
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Moves the tests with the marker to the end, because they replace the broker that the others share."""

@@ -129,7 +129,7 @@ def test_objects_and_containers(send: Send) -> None:
         (line, line_text),
         (
             Order(price=Decimal("1.50"), tip=math.nan, at=at, receipt=url, lines=[line]),
-            f'{{"price":1.50,"tip":null,"at":"2026-07-01T10:00:00Z","receipt":"http://a/","lines":[{line_text}]}}',
+            f'{{"price":1.50,"tip":null,"at":"{at.isoformat()}","receipt":"http://a/","lines":[{line_text}]}}',
         ),
         (next(pd.DataFrame({"a": [1]}).itertuples(index=False)), '{"a":1}'),
         (reordered, '{"b":2,"a":1}'),

@@ -1,8 +1,9 @@
-"""Records are delivered, or there is a warning, however a process ends normally."""
+"""Records are delivered, or the exit status fails, however a process ends normally."""
 
 from __future__ import annotations
 
 import os
+import platform
 import subprocess
 import sys
 import textwrap
@@ -15,7 +16,7 @@ pytestmark = pytest.mark.strict_warnings
 
 # The records linger, so only the end of the process or of the producer sends them.
 PRELUDE = """
-import atexit, multiprocessing, os, sys, threading
+import asyncio, atexit, multiprocessing, os, sys, threading
 from concurrent.futures import ProcessPoolExecutor
 
 client, address, topic, value_size = sys.argv[1:]
@@ -23,9 +24,14 @@ kept = []
 
 def send(keep=True):
     import headwater
-    producer = headwater.Producer(address, linger_ms=60_000)
+    from headwater import aio
+    producer = (aio if client == "aio" else headwater).Producer(address, linger_ms=60_000)
     value = bytes(int(value_size))
-    if client == "callback":
+    if client == "aio":
+        asyncio.run(producer.produce(topic, value))
+    elif client == "kept delivery":
+        kept.append(producer.send(topic, value))
+    elif client == "callback":
         producer.produce(topic, value, on_delivery=lambda error, at: None)
     elif client == "produce":
         producer.produce(topic, value)
@@ -107,14 +113,90 @@ def test_the_record_is_delivered(ending: str, broker: headwater.Broker, topic: s
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("client", ["produce", "callback", "send"])
-@pytest.mark.parametrize("ending", ["the script ends", "dropped", "fork", "a daemon thread holds it"])
-def test_a_rejected_record_causes_a_warning(
+@pytest.mark.parametrize("client", ["produce", "callback", "send", "aio"])
+@pytest.mark.parametrize("ending", ["the script ends", "os._exit", "fork", "a daemon thread holds it"])
+def test_a_rejected_record_fails_the_process(
     ending: str, client: str, broker: headwater.Broker, topic: str, tmp_path: Path
 ) -> None:
     headwater.Admin(broker).alter_topic_config(topic, {"max.message.bytes": 1_000})
     done = run(tmp_path, ENDINGS[ending], client, broker.bootstrap_servers, topic, 5_000)
-    assert done.stderr.count("were not delivered") == 1, done.stderr
+    assert (done.returncode, done.stderr.count("were not delivered")) == (1, 1), done.stderr
+
+
+@pytest.mark.parametrize(
+    ("client", "code", "status"),
+    [
+        ("produce", "send()", 1),
+        ("produce", "send(keep=False)", 1),
+        ("aio", "send(keep=False)", 1),
+        ("kept delivery", "send()", 1),
+        ("kept delivery", "send(keep=False)", 1),
+        ("produce", "send(); sys.exit(3)", 3 if platform.libc_ver()[0] == "glibc" else 1),
+    ],
+)
+def test_a_loss_changes_only_the_exit_status(
+    client: str, code: str, status: int, broker: headwater.Broker, topic: str, tmp_path: Path
+) -> None:
+    headwater.Admin(broker).alter_topic_config(topic, {"max.message.bytes": 1_000})
+    code = f"file = open({str(tmp_path / 'file')!r}, 'w'); file.write('buffered'); {code}"
+    done = run(tmp_path, code, client, broker.bootstrap_servers, topic, 5_000)
+    assert (done.returncode, done.stderr.count("were not delivered")) == (status, 1), done.stderr
+    assert (tmp_path / "file").read_text() == "buffered"
+
+
+def test_a_handled_failure_leaves_the_exit_status(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
+    headwater.Admin(broker).alter_topic_config(topic, {"max.message.bytes": 1_000})
+    code = """
+        import contextlib, headwater
+        send()
+        with contextlib.suppress(headwater.errors.BrokerError):
+            kept[0].flush()
+        with contextlib.suppress(headwater.errors.BrokerError):
+            headwater.Producer(address).send(topic, bytes(5_000)).result()
+    """
+    done = run(tmp_path, code, "produce", broker.bootstrap_servers, topic, 5_000)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+def test_a_child_does_not_inherit_a_loss(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
+    headwater.Admin(broker).alter_topic_config(topic, {"max.message.bytes": 1_000})
+    code = "send(keep=False); print(child('fork', int))"
+    done = run(tmp_path, code, "produce", broker.bootstrap_servers, topic, 5_000)
+    assert (done.returncode, done.stdout) == (1, "0\n")
+
+
+REPLAY = """
+import headwater, pyarrow as pa
+def replay(cluster=address, partitions=[0] * 20, **options):
+    return headwater.replay(pa.table({"n": range(20), "p": partitions}), cluster, topic, partition="p", **options)
+"""
+
+
+def test_a_script_waits_for_its_replay(tmp_path: Path) -> None:
+    done = run(tmp_path, REPLAY + "replay(headwater.Broker(address), rate=50)", "", tmp_path / "data", "t", 1)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert headwater.scan("t", tmp_path / "data").to_arrow()["n"].to_pylist() == list(range(20))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("code", "status"),
+    {
+        "replay(rate=0.001)": 1,
+        "replay(rate=0.001); os._exit(0)": 1,
+        "replay(rate=50, partitions=[0] + [99] * 19)": 1,
+        "with headwater.Broker() as broker: replay(broker, rate=1)": 1,
+        "replay(rate=0.5); raise KeyError": 1,
+        "replay(rate=0.001).stop()": 0,
+        "sys.ps1 = '>>> '; replay(rate=0.001)": 0,
+        "try: replay(rate=50, partitions=[0] + [99] * 19).wait()\nexcept headwater.errors.MisuseError: pass": 0,
+    }.items(),
+)
+def test_a_replay_that_cannot_finish_fails_the_script(
+    code: str, status: int, broker: headwater.Broker, topic: str, tmp_path: Path
+) -> None:
+    done = run(tmp_path, REPLAY + code, "", broker.bootstrap_servers, topic, 1)
+    assert (done.returncode, done.stderr.count("has sent only")) == (status, status), done.stderr
 
 
 def test_a_terminated_worker_warns(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
@@ -124,7 +206,7 @@ def test_a_terminated_worker_warns(broker: headwater.Broker, topic: str, tmp_pat
 
 
 @pytest.mark.long
-def test_a_broker_that_is_gone_causes_a_warning(tmp_path: Path) -> None:
+def test_a_broker_that_is_gone_fails_the_process(tmp_path: Path) -> None:
     code = """
         import headwater, signal, subprocess
         serve = "import headwater; b = headwater.Broker('%s'); print(b.bootstrap_servers, flush=True); input()"
@@ -136,7 +218,7 @@ def test_a_broker_that_is_gone_causes_a_warning(tmp_path: Path) -> None:
         os._exit(0)
     """
     done = run(tmp_path, code, "produce", tmp_path / "data", "t", 1)
-    assert done.stderr.count("some of its records were not delivered") == 1, done.stderr
+    assert (done.returncode, done.stderr.count("some of its records were not delivered")) == (1, 1), done.stderr
 
 
 def test_an_open_transaction_is_aborted(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:

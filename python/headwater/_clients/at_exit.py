@@ -1,4 +1,4 @@
-"""Delivers the records of open producers when the process ends, or warns that they are lost.
+"""Delivers the records of open producers when the process ends, or makes its exit status fail.
 
 A process ends normally in three ways, and only the first runs `atexit` handlers:
 
@@ -19,7 +19,7 @@ import weakref
 from collections.abc import Callable
 from typing import Any, NoReturn, Protocol
 
-from headwater._headwater import deliver_at_exit, deliver_on_sigterm
+from headwater._headwater import deliver_at_exit, deliver_on_sigterm, exit_status, forget_losses
 
 
 class _Closeable(Protocol):
@@ -28,6 +28,24 @@ class _Closeable(Protocol):
 
 close_at_exit: weakref.WeakSet[_Closeable] = weakref.WeakSet()
 """Objects to close after the records were delivered."""
+
+senders: dict[object, Callable[[], None]] = {}
+"""Work that still has records to send, each with the function that finishes it or reports its loss."""
+
+if sys.platform != "win32":
+    os.register_at_fork(after_in_child=senders.clear)
+
+
+def finish_senders() -> None:
+    for sender, finish in senders.copy().items():
+        senders.pop(sender, None)
+        finish()
+
+
+def keep_exit_status() -> None:
+    """Lets the senders and the losses so far leave the exit status alone."""
+    senders.clear()
+    forget_losses()
 
 
 def watch() -> None:
@@ -54,6 +72,7 @@ def _wrap_os_exit() -> None:
             # A status other than 0 asks for an immediate exit, except in a child of multiprocessing.
             if status == 0 or _child_process():
                 _deliver()
+                status = exit_status(status)
         finally:
             exit_now(status)
 
@@ -62,6 +81,7 @@ def _wrap_os_exit() -> None:
 
 
 def _deliver() -> None:
+    finish_senders()
     deliver_at_exit()
     for closeable in list(close_at_exit):
         closeable.close()

@@ -9,8 +9,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple, Self
 
+from headwater._clients import at_exit
 from headwater._display import html, notebook
-from headwater._headwater import set_stop_check
+from headwater._headwater import never_wait_for_own_records, set_stop_check
 from headwater._live import status
 from headwater._live.outputs import Bundle, MarimoOutput, Output, open_output
 from headwater._process.user_warnings import for_caller
@@ -59,6 +60,7 @@ class BackgroundThread:
 
         def run() -> None:
             set_stop_check(check_stop)
+            never_wait_for_own_records()
             try:
                 with suppress(Stopped):
                     work()
@@ -272,6 +274,7 @@ class LiveView:
 @atexit.register
 def _stop_all() -> None:
     """A thread that is inside DuckDB or Arrow when the interpreter ends can crash the process."""
+    at_exit.finish_senders()
     threads = list(_running)
     for thread in threads:
         thread.stopping.set()

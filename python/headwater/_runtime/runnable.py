@@ -49,6 +49,9 @@ class Runnable(ABC, Generic[W, R]):
     def progress(self) -> R:
         """The progress of the current or last run."""
 
+    def _wait_for_own_records(self) -> None:
+        """Waits for the records that this process has produced to the input. The workers do not do that."""
+
     def _failure(self, failed: Sequence[W]) -> BaseException | None:
         """Returns the error to raise for the workers that have one."""
         return failed[0].error
@@ -125,6 +128,7 @@ class Runnable(ABC, Generic[W, R]):
         self, new_goal: Callable[[], Goal], timeout: Duration | None, shown: bool | Callable[[R], object]
     ) -> R:
         deadline = math.inf if timeout is None else time.monotonic() + seconds("timeout", timeout)
+        self._wait_for_own_records()
         with self._display(shown) as display:
             has_started = self._start(is_watched=True, is_following=False)
             try:

@@ -15,7 +15,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import TypeVar
 
-from headwater._headwater import set_stop_check
+from headwater._headwater import never_wait_for_own_records, set_stop_check
 from headwater._process.user_warnings import for_caller
 
 # A shorter wait is normal, and is not logged.
@@ -63,8 +63,9 @@ class Waits:
         self._progressed_at = self._noted_at = time.monotonic()
 
     def attach(self) -> None:
-        """Collects the waits of the calling thread from now on."""
+        """Collects the waits of the calling thread from now on, which works in the background."""
         _current.set(self)
+        never_wait_for_own_records()
 
     def _long(self) -> list[_Wait]:
         return [wait for wait in list(self.open) if time.monotonic() >= wait.report_at]

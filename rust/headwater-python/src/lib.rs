@@ -77,6 +77,8 @@ mod _headwater {
     #[pymodule_export]
     use super::producer::delivery::{Delivery, RecordMetadata};
     #[pymodule_export]
+    use super::producer::exit_status::{exit_status, forget_losses, report_loss};
+    #[pymodule_export]
     use super::producer::open_producers::{deliver_at_exit, deliver_on_sigterm};
     #[pymodule_export]
     use super::producer::{Producer, murmur2};
@@ -98,6 +100,8 @@ mod _headwater {
     #[pymodule_export]
     use super::tables::export_plan::ExportPlan;
     #[pymodule_export]
+    use super::tables::formulas::escape_formulas;
+    #[pymodule_export]
     use super::tables::inference::{Inference, sql_type_of_text, wider_sql_type};
     #[pymodule_export]
     use super::tables::inspect::{
@@ -107,6 +111,8 @@ mod _headwater {
     use super::tables::loss::{Loss, accept_losses};
     #[pymodule_export]
     use super::tables::ordering::{PlainColumn, order_changes, survive_truncations};
+    #[pymodule_export]
+    use super::tables::own_records::{never_wait_for_own_records, wait_for_own_records};
     #[pymodule_export]
     use super::tables::plan::{Formats, Plan};
     #[pymodule_export]

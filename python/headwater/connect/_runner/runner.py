@@ -11,7 +11,9 @@ from typing import Any
 
 from headwater._arguments.mistakes import explained
 from headwater._clients.types import ClusterLike
+from headwater._headwater import wait_for_own_records
 from headwater._runtime.checkpoints import check_on_data_loss
+from headwater._runtime.clients import Clients
 from headwater._runtime.redaction import Redactor
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.waits import watched
@@ -100,6 +102,10 @@ class Runner(Runnable[PipelineWorker, Statuses]):
             for name, connector in _validated(self._pipelines).items()
         ]
         return sorted(workers, key=lambda worker: not isinstance(worker.connector, Source))
+
+    def _wait_for_own_records(self) -> None:
+        topics = [each.topic for each in _validated(self._pipelines).values() if isinstance(each, Sink | LakeSink)]
+        wait_for_own_records(topics, self._cluster, Clients(self._cluster, self._config).for_scans)
 
     @property
     def progress(self) -> Statuses:

@@ -10,7 +10,7 @@
 //! `headwater.batch.size.max` instead. Memory is reserved per batch in steps of `batch.size`, so most records need no
 //! atomic operation on shared memory.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 
@@ -450,6 +450,29 @@ impl Accumulator {
         for completion in self.incomplete() {
             completion.completed().await;
         }
+    }
+
+    /// Like [`flush`](Self::flush), for one topic. The batches of other topics, and later ones, still linger.
+    pub(crate) async fn flush_topic(&self, name: &str) {
+        let pending = self.incomplete();
+        let Some(topic) = self.topics.lock().get(name).cloned() else { return };
+        if let Partitions::Known { queues, .. } = &**topic.partitions.load() {
+            for queue in queues {
+                let mut state = queue.state.lock();
+                if state.open.is_some() {
+                    state.close_open();
+                    self.announce(queue, &mut state, true);
+                }
+            }
+        }
+        for completion in pending.iter().filter(|completion| &*completion.topic == name) {
+            completion.completed().await;
+        }
+    }
+
+    /// Returns the topics of all pending batches.
+    pub(crate) fn pending_topics(&self) -> BTreeSet<Arc<str>> {
+        self.incomplete.lock().batches.values().map(|completion| Arc::clone(&completion.topic)).collect()
     }
 
     /// Returns the completions of all pending batches.

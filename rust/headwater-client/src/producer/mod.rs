@@ -12,6 +12,7 @@ mod sealed_batches;
 mod sender;
 mod transaction;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -295,6 +296,17 @@ impl Producer {
         }
         self.wait_for_warnings(started, timeout.unwrap_or(Duration::MAX)).await;
         Ok(())
+    }
+
+    /// Like [`flush`](Self::flush) without a timeout, for the records of one topic. Does not wait for warnings.
+    #[boxed]
+    pub async fn flush_topic(&self, topic: &str) {
+        self.inner.accumulator.flush_topic(topic).await;
+    }
+
+    /// Returns the topics with records that are not delivered yet, and have not failed.
+    pub fn pending_topics(&self) -> BTreeSet<Arc<str>> {
+        self.inner.accumulator.pending_topics()
     }
 
     /// Waits until the warnings about all delivered records are known, for the rest of `timeout`.

@@ -7,6 +7,7 @@ use pyo3::prelude::*;
 use pyo3::{PyTraverseError, PyVisit};
 
 use crate::convert::tuples;
+use crate::tables::own_records::in_callback;
 
 #[derive(Default, Clone)]
 pub(crate) struct Listener {
@@ -51,7 +52,7 @@ impl Listener {
         };
         let Some(callback) = callback else { return Ok(()) };
         let partitions = event.partitions.iter().map(|partition| tuples::topic_partition(py, partition));
-        callback.bind(py).call1((partitions.collect::<PyResult<Vec<_>>>()?,))?;
-        Ok(())
+        let partitions = partitions.collect::<PyResult<Vec<_>>>()?;
+        in_callback(py, || callback.bind(py).call1((partitions,)).map(drop))
     }
 }

@@ -19,7 +19,10 @@ use tokio::sync::{Notify, watch};
 use crate::call::{Client, Outcome, Style, call};
 use crate::convert::duration::Timeout;
 use crate::errors::{IntoPyErr, misuse};
+use crate::producer::exit_status::report_loss;
+use crate::producer::open_producers::describe_loss;
 use crate::runtime::OwnerProcess;
+use crate::tables::own_records::in_callback;
 
 /// Topic, partition, offset and timestamp of a delivered record.
 #[from_stub]
@@ -82,6 +85,8 @@ pub(crate) struct Reports {
     /// The error of a report that is still in the queue.
     unreported_error: Mutex<Option<ClientError>>,
     abandoned: Mutex<Abandoned>,
+    /// Whether the producer has ended without `close` and without a known loss. A `Delivery` may still hold one.
+    is_unattended: AtomicBool,
 }
 
 /// The records whose `Delivery` was dropped without a call to `result`. The producer must report their failures.
@@ -174,6 +179,11 @@ impl Reports {
         }
     }
 
+    /// Sets whether a failed `Delivery` that is dropped unread from now on reports the loss itself.
+    pub(crate) fn set_unattended(&self, is_unattended: bool) {
+        self.is_unattended.store(is_unattended, Ordering::Relaxed);
+    }
+
     /// Waits until there is a report.
     pub(crate) async fn arrived(&self) {
         loop {
@@ -212,7 +222,7 @@ impl Reports {
                 running.next_number += 1;
                 running.threads.insert(number, thread::current().id());
             });
-            let result = run_report(py, &report);
+            let result = in_callback(py, || run_report(py, &report));
             self.running.send_modify(|running| _ = running.threads.remove(&number));
             if let Err(error) = result {
                 keep_first(py, &mut first_error, error);
@@ -343,7 +353,15 @@ impl Client for Delivery {
 
 impl Drop for Delivery {
     fn drop(&mut self) {
-        if !*self.is_claimed.get_mut() && self.owner.is_current() {
+        if *self.is_claimed.get_mut() || !self.owner.is_current() {
+            return;
+        }
+        if self.reports.is_unattended.load(Ordering::Relaxed)
+            && let Some(Err(error)) = self.handle.peek()
+        {
+            self.reports.set_unattended(false);
+            Python::attach(|py| report_loss(py, describe_loss(&error)));
+        } else {
             let mut abandoned = self.reports.abandoned.lock();
             abandoned.in_flight.push_back(self.handle.clone());
             abandoned.prune();

@@ -1,6 +1,7 @@
 //! `Producer`: one call per record, on a fast path that creates no future and no Python object.
 
 pub(crate) mod delivery;
+pub(crate) mod exit_status;
 pub(crate) mod open_producers;
 mod queue;
 pub(crate) mod send_arrow;
@@ -715,7 +716,7 @@ fn release(
     open_producers::remove(py, producer);
     warn_of_delivered(py, producer);
     if let Some(message) = sent.and_then(|sent| open_producers::loss(producer, reports, sent)) {
-        open_producers::warn(py, message);
+        exit_status::report_loss(py, message);
     }
     reports.discard(py);
     if let Some(raised) = raised {

@@ -13,10 +13,11 @@ use pyo3::prelude::*;
 
 use crate::hints;
 use crate::producer::delivery::Reports;
+use crate::producer::exit_status::report_loss;
 use crate::runtime::{OwnerProcess, runtime};
 use crate::wait::wait;
 
-/// How long to wait for the records of a producer that was not closed.
+/// How long to wait for the records of a producer that was not flushed or closed.
 pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Entry {
@@ -48,6 +49,12 @@ fn all() -> Vec<(Arc<Producer>, Arc<Reports>)> {
     own.filter_map(|entry| Some((entry.producer.upgrade()?, Arc::clone(&entry.reports)))).collect()
 }
 
+/// Returns the producers that do not use transactions.
+pub(crate) fn without_transactions(_: Python<'_>) -> impl Iterator<Item = Arc<Producer>> {
+    let producers = all().into_iter().map(|(producer, _)| producer);
+    producers.filter(|producer| producer.config().transactional_id.is_none())
+}
+
 /// Returns the producers with undelivered records for this cluster.
 pub(crate) fn pending(_: Python<'_>, cluster_id: &str) -> Vec<Arc<Producer>> {
     let is_pending = |producer: &Arc<Producer>| {
@@ -62,7 +69,7 @@ pub(crate) async fn deliver(producers: Vec<Arc<Producer>>) -> PyResult<()> {
     Ok(())
 }
 
-/// Returns a warning if records were lost because the program did not call `close` or `flush`, which would have raised
+/// Returns a message if records were lost because the program did not call `close` or `flush`, which would have raised
 /// or run the callbacks. `sent` is the result of the last wait for them.
 pub(crate) fn loss(producer: &Producer, reports: &Reports, sent: Result<(), ClientError>) -> Option<String> {
     // The records of a transaction that was not committed are not expected to arrive.
@@ -70,11 +77,17 @@ pub(crate) fn loss(producer: &Producer, reports: &Reports, sent: Result<(), Clie
         return None;
     }
     let unclaimed = reports.take_unclaimed_failures(producer).map(|(_, error)| error);
-    let error = sent.err().or(unclaimed).or(reports.take_unreported_error())?;
+    let error = sent.err().or(unclaimed).or(reports.take_unreported_error());
+    reports.set_unattended(error.is_none());
+    error.as_ref().map(describe_loss)
+}
+
+/// Returns the message for a record that has failed with `error`, of a producer that was not closed.
+pub(super) fn describe_loss(error: &ClientError) -> String {
     let reason = error
         .context("a producer was not closed, and some of its records were not delivered")
-        .and_hint(hints::local_cause(&error).as_deref());
-    Some(reason.with_hint("call close() or flush() to wait for them").to_lines())
+        .and_hint(hints::local_cause(error).as_deref());
+    reason.with_hint("call close() or flush() to wait for them").to_lines()
 }
 
 /// Issues a `RuntimeWarning` where no exception can be raised.
@@ -93,8 +106,8 @@ pub(crate) fn warn_of_delivered(py: Python<'_>, producer: &Producer) {
     }
 }
 
-/// Delivers the remaining records and aborts open transactions. Returns the warnings of all producers.
-async fn finish(open: Vec<(Arc<Producer>, Arc<Reports>)>) -> Vec<String> {
+/// Delivers the remaining records and aborts open transactions. Returns the losses of all producers.
+async fn finish(open: &[(Arc<Producer>, Arc<Reports>)]) -> Vec<String> {
     let finished = open.iter().map(|(producer, reports)| async move {
         let sent = if producer.config().transactional_id.is_some() && !producer.is_idle() {
             producer.close(DELIVERY_TIMEOUT).await
@@ -105,22 +118,25 @@ async fn finish(open: Vec<(Arc<Producer>, Arc<Reports>)>) -> Vec<String> {
         if sent.is_err() {
             producer.close(Duration::ZERO).await.ok();
         }
-        let warnings = producer.take_warnings().into_iter().map(|warning| warning.to_lines());
-        warnings.chain(loss(producer, reports, sent))
+        loss(producer, reports, sent)
     });
     join_all(finished).await.into_iter().flatten().collect()
 }
 
-/// Delivers the records of all open producers, or warns.
+/// Delivers the records of all open producers, or reports their loss.
 #[pyfunction]
 pub(crate) fn deliver_at_exit(py: Python<'_>) -> PyResult<()> {
     crate::dropped::finish_at_exit(py)?;
     let open = all();
     // Without this check, the wait would create a runtime.
     if !open.is_empty() {
-        let warnings = wait(py, async { Ok::<_, PyErr>(finish(open).await) })?;
-        for message in warnings {
-            warn(py, message);
+        let losses = wait(py, async { Ok::<_, PyErr>(finish(&open).await) });
+        for (producer, _) in &open {
+            warn_of_delivered(py, producer);
+        }
+        let interrupted = |_| vec!["the wait for the records of open producers was interrupted".to_owned()];
+        for message in losses.unwrap_or_else(interrupted) {
+            report_loss(py, message);
         }
     }
     Ok(())
@@ -134,7 +150,10 @@ pub(crate) fn deliver_at_exit(py: Python<'_>) -> PyResult<()> {
 pub(crate) fn deliver_on_sigterm() -> PyResult<()> {
     let runtime = runtime()?;
     Ok(headwater_env::process::before_termination(Box::new(move || {
-        for message in runtime.block_on(finish(all())) {
+        let open = all();
+        let losses = runtime.block_on(finish(&open));
+        let warnings = open.iter().flat_map(|(producer, _)| producer.take_warnings());
+        for message in warnings.map(|warning| warning.to_lines()).chain(losses) {
             writeln!(io::stderr(), "RuntimeWarning: {message}").ok();
         }
     }))?)

@@ -11,6 +11,7 @@ use pyo3::prelude::*;
 
 use crate::runtime::Owned;
 use crate::tables::connections::{Connection, Connections};
+use crate::tables::own_records::wait_for_own_records;
 use crate::tables::sources::Origin;
 
 const NAME: &str = "ClusterSnapshot";
@@ -38,6 +39,7 @@ impl ClusterSnapshot {
         config: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<ClusterSnapshot> {
         let py = connections.py();
+        wait_for_own_records(topics.keys().cloned().collect(), connections.as_any(), config, Vec::new())?;
         let connection =
             Origin::read(connections.as_any(), config, None)?.connection(py, connections.get())?;
         let Connection { sources, style, .. } = connection.checked(NAME)?;

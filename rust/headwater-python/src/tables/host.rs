@@ -15,7 +15,7 @@ use crate::runtime::{Owned, env};
 use crate::signals;
 use crate::tables::deleted_topic::DeletedTopic;
 use crate::tables::sources::Origin;
-use crate::tables::{engine, values};
+use crate::tables::{engine, own_records, values};
 
 /// A shorter pass does not call Python to show its progress.
 const PROGRESS_DELAY: Duration = Duration::from_millis(200);
@@ -53,7 +53,12 @@ impl Host for PythonHost {
     fn open(&self, topic: &str, metadata: Metadata) -> Result<Source, ScanError> {
         match &self.deleted {
             Some(deleted) => Ok(Box::new(deleted.clone())),
-            None => with_gil(|py| self.origin.open(py, topic, metadata)),
+            None => with_gil(|py| {
+                if metadata == Metadata::Current {
+                    own_records::wait_for_topic(py, &self.origin, topic)?;
+                }
+                self.origin.open(py, topic, metadata)
+            }),
         }
     }
 

@@ -20,6 +20,7 @@ use crate::consumer::record::{Deserializers, Record, decode};
 use crate::errors::IntoPyErr;
 use crate::runtime::env;
 use crate::signals::python_interrupt;
+use crate::tables::own_records;
 use crate::tables::sources::{Origin, directory};
 use crate::wait::without_gil;
 
@@ -36,6 +37,7 @@ pub(crate) fn partition_bounds(
     let py = cluster.py();
     let interrupt = python_interrupt();
     let origin = Origin::read(cluster, config, Some("read_uncommitted"))?;
+    own_records::wait_for_topic(py, &origin, topic)?;
     let mut source = origin.open(py, topic, Metadata::Current)?;
     let partitions = source.topic().partitions.clone();
     let bounds = without_gil(py, || source.bounds(&partitions, &*interrupt))

@@ -8,6 +8,8 @@ use headwater_env::sync::Mutex;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString, PyTuple, PyType};
 
+use super::models::Model;
+
 /// The most classes that are remembered. Some programs create a class for each query or each row.
 const CLASSES_MAX: usize = 64;
 
@@ -37,7 +39,8 @@ pub(super) enum Kind {
     Enum,
     Mapping,
     Items,
-    Pydantic,
+    /// A model or a dataclass of Pydantic.
+    Model(Arc<Model>),
     /// A dataclass or a named tuple, with the names of its fields.
     Fields(Arc<[Py<PyString>]>),
     /// A `DataFrame` or a `Series`, for which an error has a better hint than for other unsupported classes.
@@ -82,7 +85,6 @@ const BASES: &[(&str, &str, Kind)] = &[
     ("numpy", "floating", Kind::Double),
     ("numpy", "bool_", Kind::NumpyScalar),
     ("numpy", "ndarray", Kind::NumpyArray),
-    ("pydantic.main", "BaseModel", Kind::Pydantic),
 ];
 
 impl Kind {
@@ -102,6 +104,11 @@ impl Kind {
 
     fn find(class: &Bound<'_, PyType>) -> PyResult<Self> {
         let py = class.py();
+        if class.hasattr("__pydantic_serializer__")?
+            && let Some(model) = Model::of(class)?
+        {
+            return Ok(Self::Model(Arc::new(model)));
+        }
         if class.hasattr("__dataclass_fields__")? {
             let fields = py.import("dataclasses")?.call_method1("fields", (class,))?;
             let names = fields.try_iter()?.map(|field| Ok(field?.getattr("name")?.extract()?));

@@ -4,6 +4,7 @@
 //! missing value. The exact classes that JSON has are written directly, and all others by their [`Kind`].
 
 mod kinds;
+mod models;
 mod times;
 
 use std::collections::HashSet;
@@ -131,13 +132,11 @@ impl From<OutOfRange> for Failure {
 struct Writer {
     out: Vec<u8>,
     depth: usize,
-    /// Whether the current value is part of a Pydantic model, which may have types that only Pydantic can write.
-    is_in_model: bool,
 }
 
 impl Writer {
     fn with_capacity(capacity: usize) -> Self {
-        Self { out: Vec::with_capacity(capacity), depth: 0, is_in_model: false }
+        Self { out: Vec::with_capacity(capacity), depth: 0 }
     }
 
     #[inline]
@@ -206,15 +205,12 @@ impl Writer {
             Kind::Enum => self.value(&value.getattr(intern!(py, "value"))?)?,
             Kind::Mapping => self.value(&py.get_type::<PyDict>().call1((value,))?)?,
             Kind::Items => self.array(value.try_iter()?)?,
-            Kind::Pydantic => self.model(value)?,
+            Kind::Model(model) => self.model(value, &model)?,
             Kind::Fields(names) => self.fields(value, &names)?,
             Kind::Table => {
                 let hint =
                     "`send_arrow` sends each row of a table as a record, and `to_dict()` converts one row";
                 return Err(unsupported(value, hint));
-            }
-            Kind::Unsupported if self.is_in_model => {
-                self.value(&py.import("pydantic_core")?.call_method1("to_jsonable_python", (value,))?)?;
             }
             Kind::Unsupported => {
                 return Err(unsupported(value, "convert it to a dict, a list, a string or a number"));
@@ -273,14 +269,6 @@ impl Writer {
             // An array without dimensions holds one value.
             Err(_) => self.value(&array.get_item(())?),
         }
-    }
-
-    fn model(&mut self, model: &Bound<'_, PyAny>) -> Result<(), Failure> {
-        let fields = model.call_method0(intern!(model.py(), "model_dump"))?;
-        let was_in_model = std::mem::replace(&mut self.is_in_model, true);
-        self.value(&fields)?;
-        self.is_in_model = was_in_model;
-        Ok(())
     }
 
     fn array<'py>(
