@@ -54,12 +54,14 @@ def test_follow_until_a_signal_and_continue_without_options(directory: Lake) -> 
     assert directory.column() == list(range(1, 8))
 
 
-def test_the_hint_about_types_names_a_flag_that_works(directory: Lake) -> None:
-    for value in (1, "a"):
+def test_the_hint_about_types_names_flags_that_work(directory: Lake) -> None:
+    for value, code in [(1, 0), ("a", 1)]:
         directory.send([{"x": value}])
-        ended = run(directory)
-    assert "an export with `--retype`" in ended.stderr
-    assert "changed types: `x` from long to string" in run(directory, "--retype").stderr
+        ended = run(directory, code=code)
+    for flag in ("`--retype`", "`--value-schema 'x string, ...'`", "`--dead-letters`", "`--bad-rows column`"):
+        assert flag in ended.stderr
+    retyped = run(directory, "--retype", "--value-schema", "x string, ...")
+    assert "changed types: `x` from long to string" in retyped.stderr
     assert directory.column("x") == ["1", "a"]
 
 
@@ -141,7 +143,7 @@ def test_an_empty_topic_shows_no_schema(directory: Lake) -> None:
 def test_typed_values(directory: Lake) -> None:
     directory.send([{}, {}, {"n": "text"}])
     typed = ["--value-format", "json", "--value-schema", "n long"]
-    assert "hint: `--bad-rows column`" in run(directory, *typed, code=1).stderr
+    assert "`--bad-rows column`" in run(directory, *typed, code=1).stderr
     assert "unknown type `number`" in run(directory, *typed[:3], "a number", code=2).stderr
     assert "unknown column `n`" in run(directory, "--value-format=bytes", "--columns", "n", code=2).stderr
     assert not Path(directory.to).exists()

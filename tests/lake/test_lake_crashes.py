@@ -113,11 +113,11 @@ def visible_rows(table: Lake, column: str) -> list[Any] | None:
 def test_power_fails_while_the_types_change(local: Lake, tmp_path: Path) -> None:
     for values in ([{"x": 1}, {"x": 2}], [{"x": "a"}]):
         local.send(values, days=[0, 1])
-        local.export(partition_by="__timestamp")
+        local.export(partition_by="__timestamp", bad_rows="column")
     with ExitStack() as descriptors, pytest.MonkeyPatch.context() as patch:
         disk = Disk(tmp_path, descriptors)
         disk.watch(patch)
-        local.export(retype=True)
+        local.export(retype=True, value_schema="x string, ...")
     disk.crash()
     old = [1, 2, None]
     new = ["1", "2", "a"]
@@ -127,7 +127,7 @@ def test_power_fails_while_the_types_change(local: Lake, tmp_path: Path) -> None
         seen.append(visible_rows(local, "x"))
         assert seen[-1] in (old, None, new)
         assert local.scan()["x"].to_pylist() in (old, new)
-        local.export(retype=True)
+        local.export(retype=True, value_schema="x string, ...")
         assert visible_rows(local, "x") == new
     assert old in seen
     assert new in seen
@@ -385,12 +385,12 @@ def test_retype_is_killed_after_each_write_to_s3(new_lake: Callable[..., Lake], 
         table = new_lake(format, "s3")
         for value in (1, "a"):
             table.send([{"x": value}], days=[0, 1])
-            table.export(partition_by="__timestamp")
+            table.export(partition_by="__timestamp", bad_rows="column")
         with killed_after_writes(step):
-            table.export(retype=True)
+            table.export(retype=True, value_schema="x string, ...")
             break
         if not any("unfinished-commit" in path for path in BucketStore(table.to).paths()):
             assert table.column("x") in ([1, None], ["1", "a"])
-        table.export(retype=True)
+        table.export(retype=True, value_schema="x string, ...")
         assert table.column("x") == ["1", "a"]
     assert step > 3

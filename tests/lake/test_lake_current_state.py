@@ -16,7 +16,7 @@ import polars as pl
 import pyarrow as pa
 import pytest
 from headwater import connect, lake
-from headwater.errors import MisuseError
+from headwater.errors import CorruptRecordError, MisuseError
 from headwater.lake._formats.detection import store_at
 from headwater.lake._formats.directory import ParquetDirectory
 from support.lakes import Lake
@@ -97,7 +97,7 @@ def test_types_widen_as_in_any_export(local: Lake) -> None:
     local.export()
     send(local, (2, {"v": "text"}))
     with pytest.warns(Warning, match="do not fit"):
-        assert local.export().bad_rows == 1
+        assert local.export(bad_rows="column").bad_rows == 1
     assert (local.column("v"), local.column("new")) == ([1.0, None, 0.5], [None, None, "x"])
     send(local, (1, None))
     assert local.export().bad_rows == 0
@@ -230,8 +230,10 @@ def test_a_key_finds_its_row_after_a_retype(directory: Lake, form: str, id: str)
     send_key(directory, form.format(id), 1)
     directory.export(current_state=True, key_format="json")
     send_key(directory, form.format('"text"'), 2)
-    with pytest.warns(RuntimeWarning, match="(?s)do not fit.*so export to a new table"):
+    with pytest.raises(CorruptRecordError, match="(?s)does not fit.*so export to a new table"):
         directory.export()
+    with pytest.warns(RuntimeWarning, match="(?s)do not fit.*so export to a new table"):
+        directory.export(bad_rows="column")
     with pytest.warns(RuntimeWarning, match="(?s)still has bad rows.*bad key needs a new table"):
         directory.export(retype=True)
     assert 1 in directory.column("v")

@@ -243,7 +243,7 @@ def test_compatible_changes(subject: Subject, encode: Any, compatibility: str, o
 @pytest.mark.parametrize("encode", [Subject.all_avro, Subject.all_protobuf, Subject.all_json])
 def test_other_changes_keep_the_columns(subject: Subject, encode: Any, compatibility: str, order: Any) -> None:
     subject.allow(compatibility)
-    subject.add(encode(subject, order[0], NOT_WIDER.__contains__))
+    subject.add(encode(subject, order[0], NOT_WIDER.__contains__), bad_rows="column")
     (before,) = subject.table.scan().to_pylist()
     subject.add(value := encode(subject, order[1], NOT_WIDER.__contains__))
     first, second = subject.table.scan().to_pylist()
@@ -263,7 +263,7 @@ def test_only_the_values_of_a_new_version_that_do_not_fit_are_bad(subject: Subje
         ((["int", "string"], "double", money), (2, 3.0, Decimal(10**20))),
         ((["int", "string"], "double", money), ("3", 0.5, Decimal(10**45))),
     ]:
-        subject.add(subject.avro(*map(field, "xyz", kinds), **dict(zip("xyz", values, strict=True))))
+        subject.add(subject.avro(*map(field, "xyz", kinds), **dict(zip("xyz", values, strict=True))), bad_rows="column")
     rows = subject.table.read().to_pydict()
     assert (rows["x"], rows["y"], rows["z"]) == ([1, 2, None], [large, 3, None], [1, 10**20, None])
     assert [raw is not None for raw in rows["__value_raw"]] == [False, False, True]

@@ -12,7 +12,6 @@ import pytest
 from headwater import lake
 from headwater.errors import CorruptRecordError
 from headwater.lake._commits import feed
-from support import server
 from support.lakes import Lake
 
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
@@ -125,15 +124,6 @@ def test_the_other_tables_go_on(tmp_path: Path) -> None:
         producer.send("text", "again").result()
         producer.send("more", "hello").result()
         assert headwater.export("*", broker, tmp_path, bad_rows="column").records == 3
-
-
-@pytest.mark.long
-def test_the_command_names_its_options(directory: Lake) -> None:
-    start_with(directory, 404, "timeout")
-    done = server.headwater("export", directory.topic, "--to", directory.to, "-b", directory.target, check=False)
-    assert done.returncode == 1
-    for option in ("`--retype`", "`--value-schema 'v string, ...'`", "`--dead-letters`", "`--bad-rows column`"):
-        assert option in done.stderr.decode()
 
 
 @pytest.mark.parametrize(

@@ -169,7 +169,7 @@ def test_the_values_of_folders_are_exact(
     texts = [*AWKWARD_TEXTS, "007", "NULL", "it's", "a\0b", "[*?]", "", None]
     numbers = [-1, 2**62, None]
     local.send({"text": text, "id": numbers[at % 3], "ok": at % 2 == 0} for at, text in enumerate(texts))
-    local.export(partition_by=["text", "id", "ok"])
+    local.export(partition_by=["text", "id", "ok"], bad_rows="column")
     local.send([{"text": "007"}])
     if not is_direct:
         monkeypatch.setattr(files, "can_read", lambda *_: False)

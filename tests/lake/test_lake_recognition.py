@@ -71,9 +71,9 @@ def test_recognized_avro_keeps_the_type_of_a_column(broker: Any, topic: str, tmp
     headwater.export(topic, broker, tmp_path)
     requests.put(f"{broker.console().url}/config/{topic}-value", json={"compatibility": "NONE"}).raise_for_status()
     send(broker, topic, pl.DataFrame({"n": ["a"]}))
-    with pytest.warns(RuntimeWarning, match="do not fit the table's columns"):
+    with pytest.raises(headwater.errors.CorruptRecordError, match="does not fit the table"):
         headwater.export(topic, broker, tmp_path)
-    assert set(pl.read_parquet(tmp_path)["n"]) == {1, None}
+    assert set(pl.read_parquet(tmp_path)["n"]) == {1}
 
 
 @pytest.mark.parametrize("options", [{}, {"value_schema": "n long"}, {"current_state": True}], ids=str)

@@ -126,11 +126,11 @@ def test_spark_reads_folders(spark: SparkSession, new_lake: Callable[..., Lake],
     assert table.where("city = 'a/b'").count() == 2
 
 
-def test_spark_keeps_leading_zeros_with_a_schema(spark: SparkSession, new_lake: Callable[..., Lake]) -> None:
+def test_spark_keeps_leading_zeros(spark: SparkSession, new_lake: Callable[..., Lake]) -> None:
     local = new_lake("parquet")
     local.send([{"code": "007"}, {}])
     local.export(partition_by="code")
-    rows = spark.read.schema("n long, code string").parquet(local.to).orderBy("n").collect()
+    rows = spark.read.parquet(local.to).orderBy("n").collect()
     assert [row.code for row in rows] == ["007", None]
 
 

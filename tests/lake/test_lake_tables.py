@@ -116,21 +116,14 @@ def test_options_that_are_not_stored_are_reported(directory: Lake, caplog: pytes
     assert "repeat them" not in caplog.text
 
 
+@pytest.mark.filterwarnings("ignore:values that are not valid JSON")
 def test_values_that_do_not_fit_a_partial_schema_are_counted(directory: Lake) -> None:
     directory.send([{"name": "text"}] * 20)
     with headwater.Producer(directory.target) as producer:
         producer.produce(directory.topic, "not JSON")
-    with pytest.warns(RuntimeWarning) as caught:
-        directory.export(value_schema="name long, ...")
-    messages = "\n".join(str(each.message) for each in caught)
-    assert "1, plus any that do not fit the chosen types" in messages
-    assert "do not fit the chosen types: 21;" in messages
-
-    directory.send([{"name": "text"}])
     with pytest.raises(CorruptRecordError, match="expected long"):
-        directory.export(bad_rows="fail")
-    with pytest.warns(RuntimeWarning, match="do not fit the chosen types: 1;"):
-        directory.export()
+        directory.export(value_schema="name long, ...")
+    assert directory.export(value_schema="name long, ...", bad_rows="column").bad_rows == 21
 
 
 def test_an_overwrite_without_records_does_not_call_the_table_missing(

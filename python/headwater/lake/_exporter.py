@@ -10,7 +10,7 @@ from typing import Unpack
 from headwater._arguments.durations import Duration, seconds
 from headwater._clients.read_options import ReadOptions, TableOptions, accepts
 from headwater._clients.types import ClusterOrFiles
-from headwater._headwater import ReaderGroup, SchemaCache, is_backup
+from headwater._headwater import ReaderGroup, SchemaCache, is_backup, wait_for_own_records
 from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._runtime.clients import Clients
 from headwater._runtime.runnable import Runnable
@@ -153,6 +153,10 @@ class Exporter(Runnable[ExportWorker, Progress]):
         reached = super().catch_up(timeout=timeout, progress=progress)
         self._workers[0].check_topics()
         return reached
+
+    def _wait_for_own_records(self) -> None:
+        if not self._options.is_offline:
+            wait_for_own_records(self._include, self._settings.cluster, self._settings.options.config, self._exclude)
 
     def _create_workers(self) -> list[ExportWorker]:
         settings = self._workers[0].next_settings() if self._workers else self._settings

@@ -12,7 +12,7 @@ from headwater.lake._commits.feed import ERROR_COLUMNS
 from headwater.lake._state.reading import Unchosen
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import SLOW_SECONDS
-from headwater.lake._tables.columns import DATA_KEYS_HINT
+from headwater.lake._tables.columns import DATA_KEYS_HINT, NEW_TABLE_HINT
 
 # How the reason of a bad row begins if its record was decoded. See `types/problems.rs` in `headwater-arrow`.
 _FIELD_PROBLEM = "field `"
@@ -60,10 +60,14 @@ def naming_choices(records: ExportPlan, state: State) -> Iterator[None]:
 def _error(problem: str, records: ExportPlan, state: State) -> CorruptRecordError:
     misfits = records.inference.misfits if records.inference else []
     schema = "`value_schema`"
-    if any(name.startswith(state.record.key) for name in misfits):
+    has_bad_keys = any(name.startswith(state.record.key) for name in misfits)
+    if has_bad_keys:
         schema = "`key_schema`"
     elif misfits and state.reading.value_schema is None and all(name.isidentifier() for name in misfits):
         schema = f'`value_schema="{"".join(f"{name} string, " for name in misfits)}..."`'
+    change = f"one export with `retype=True` changes the types, and {schema} lets numbers or times become text"
+    if has_bad_keys and state.current:
+        change = NEW_TABLE_HINT
     keep = '`bad_rows="column"` stores null, and keeps the record in `__value_raw`'
     if state.reading.leaves_out_fields:
         # The value may be an object with other fields.
@@ -72,10 +76,7 @@ def _error(problem: str, records: ExportPlan, state: State) -> CorruptRecordErro
             '`bad_rows="column"` needs `__value_raw` or `__key_raw` in `columns`, which store the fields that you have '
             "left out"
         )
-    hint = (
-        f"one export with `retype=True` changes the types, and {schema} lets numbers or times become text; "
-        f"`dead_letters` sends such records to a topic; {keep}"
-    )
+    hint = f"{change}; `dead_letters` sends such records to a topic; {keep}"
     if records.inference and records.inference.has_data_keys:
         hint += DATA_KEYS_HINT
     return CorruptRecordError(problem, hint=hint, arguments=_ARGUMENTS)

@@ -26,7 +26,6 @@ of a Parquet file without rows, which has the columns of the table and a folder 
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import secrets
@@ -61,8 +60,6 @@ RESERVED = "reserved"
 STAGED = f"{OWN_FOLDER}/staged"
 BARRIER = re.compile(r"(?:[^/]+=[^/]+/)+unfinished-commit-([0-9]+)\.parquet")
 BARRIER_TEXT = b"An export is replacing the files of this folder. If it was killed, run it again.\n"
-# The types of pandas for the columns of folders.
-PANDAS_TYPES = {"string": "utf8", "int": "int32", "long": "int64", "boolean": "bool", "date": "date32[day]"}
 
 
 class _Found(NamedTuple):
@@ -161,7 +158,9 @@ class ParquetDirectory(Table):
         columns = state.columns.without(state.folder_columns or [state.partitioning.topic_column])
         if not columns.names:
             raise self.unsupported("its files need a column besides those of its folders")
-        return columns.with_metadata({"pandas": _pandas_metadata(state)}) if state.partitioning.levels else columns
+        if not state.partitioning.levels:
+            return columns
+        return columns.with_metadata({"pandas": columns.pandas_types(state.all_columns.without(columns.names))})
 
     def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
         paths = self.store.paths()
@@ -387,18 +386,6 @@ def _path_of(state: State, folder: Folder) -> str:
 def _manifest_folder(state: State) -> str:
     # Use example values instead of the folder for null, with which DuckDB 1.5 would read all days as text.
     return f"{OWN_FOLDER}/{_path_of(state, example_folder(state))}"
-
-
-def _pandas_metadata(state: State) -> str:
-    """Returns the types of the folders. Without them, pandas makes categories, and fails if one of them is null."""
-    types = state.all_columns.types()
-    columns = []
-    for name in state.folder_columns:
-        dtype = f"{PANDAS_TYPES[types[name,]]}[pyarrow]"
-        columns.append(
-            {"name": name, "field_name": name, "pandas_type": "object", "numpy_type": dtype, "metadata": None}
-        )
-    return json.dumps({"index_columns": [], "columns": columns})
 
 
 def _exchange_folder(store: LocalStore, folder: str, staged: dict[str, str], removed: set[str]) -> bool:

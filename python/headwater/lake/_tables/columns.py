@@ -17,7 +17,7 @@ _RETYPE_HINT = (
     "if a value only needs another type, an export with `retype=True` and that type in `value_schema` repairs its row; "
     "a record that cannot be decoded, such as a JSON array in a table of objects, stays bad"
 )
-_NEW_TABLE_HINT = "the current state keeps the type of its keys, so export to a new table"
+NEW_TABLE_HINT = "the current state keeps the type of its keys, so export to a new table"
 # If the top-level keys are data, no other type helps.
 DATA_KEYS_HINT = (
     "; fields beyond the limit of 4,096 get no column, so name the real fields in `value_schema`, and add `__value` to "
@@ -117,7 +117,7 @@ def warn_about_misfits(state: State, records: Plan, rows: int, *, has_keys: bool
             "not fit are null, and `__value_raw` or `__key_raw` has each record"
         )
         has_bad_keys = has_keys and state.record.key in map(_column_of, fields)
-        warn_about_bad_rows(problem, records.inference, _NEW_TABLE_HINT if has_bad_keys else _RETYPE_HINT)
+        warn_about_bad_rows(problem, records.inference, NEW_TABLE_HINT if has_bad_keys else _RETYPE_HINT)
     elif has_chosen_types and state.reading.bad_rows is None:
         # Inference does not look at the fields with chosen types, so it has not counted their bad values.
         warn(
