@@ -1,7 +1,8 @@
-"""The program that creates a data directory decides its default retention. The user's retention always applies."""
+"""A new cluster keeps its records, and an existing one keeps its rule. The user's retention always applies."""
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 from typing import Any
 
@@ -9,8 +10,13 @@ import headwater
 import pytest
 from headwater.testing import wait_for_records
 from support.server import Server
+from support.waiting import until
+
+pytestmark = pytest.mark.filterwarnings("ignore:records sent to `limited`")
 
 WEEK_MS = str(7 * 24 * 3600 * 1000)
+# Creates a data directory as earlier versions did.
+SEVEN_DAYS = "headwater.initial.retention.unlimited=false"
 
 
 def retention(cluster: Any) -> str | None:
@@ -34,11 +40,40 @@ def test_old_records_of_a_notebook_stay_under_a_server(tmp_path: Path) -> None:
         assert retention(server.bootstrap) == "-1"
 
 
-def test_the_directory_of_a_server_keeps_seven_days_under_a_broker(tmp_path: Path) -> None:
+def test_a_server_keeps_old_records_until_a_retention_is_set(tmp_path: Path) -> None:
+    with Server(tmp_path, "log.retention.check.interval.ms=50") as server, headwater.Admin(server.bootstrap) as admin:
+        admin.create_topic("limited", partitions=1, topic_config={"retention.ms": WEEK_MS})
+        with headwater.Producer(server.bootstrap) as producer:
+            producer.send("kept", "from 2001", timestamp=10**12).result()
+            producer.send("limited", "from 2001", timestamp=10**12).result()
+        until(lambda: admin.list_offsets([("limited", 0)], at="earliest")["limited", 0] == 1, "the retention")
+        assert len(wait_for_records("kept", server.bootstrap, 1)) == 1
+        admin.alter_broker_config({"log.retention.ms": WEEK_MS})
+        until(lambda: admin.list_offsets([("kept", 0)], at="earliest")["kept", 0] == 1, "the new default")
+
+
+def test_an_existing_directory_keeps_seven_days(tmp_path: Path) -> None:
+    Server(tmp_path, SEVEN_DAYS).start().stop()
     with Server(tmp_path) as server:
         assert retention(server.bootstrap) == WEEK_MS
+    (tmp_path / "meta.properties").unlink()
     with headwater.Broker(tmp_path) as broker:
         assert retention(broker) == WEEK_MS
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("first", "second", "hours"), [([SEVEN_DAYS], [], "168"), ([], [SEVEN_DAYS], "-1")])
+def test_a_new_node_and_a_new_disk_follow_their_cluster(
+    tmp_path: Path, first: list[str], second: list[str], hours: str
+) -> None:
+    with Server(tmp_path / "first", *first) as founder, headwater.Admin(founder.bootstrap) as admin:
+        node = Server(tmp_path / "second", "node.id=2", *second, join=founder.bootstrap)
+        for start in ("new node", "restart", "new disk"):
+            if start == "new disk":
+                shutil.rmtree(node.data)
+            with node:
+                until(lambda: len(admin.describe_cluster().nodes) == 2, "both nodes")
+                assert admin.describe_broker_config(2)["log.retention.hours"].value == hours, start
 
 
 @pytest.mark.parametrize(
@@ -58,9 +93,8 @@ def test_committed_offsets_stay_as_long_as_the_records(tmp_path: Path) -> None:
 
     with headwater.Broker(tmp_path / "notebook", config={"offsets.retention.minutes": 60}) as broker:
         assert minutes(broker) == "60"
-    for directory, expected in [("notebook", 2**31 - 1), ("server", 7 * 24 * 60)]:
-        (tmp_path / directory).mkdir(exist_ok=True)
-        with Server(tmp_path / directory) as server:
+    for directory, settings, expected in [("notebook", [], 2**31 - 1), ("server", [SEVEN_DAYS], 7 * 24 * 60)]:
+        with Server(tmp_path / directory, *settings) as server:
             assert minutes(server.bootstrap) == str(expected)
 
 

@@ -110,6 +110,7 @@ class Nodes:
         if directory is None:
             directory = Path(tempfile.mkdtemp(prefix="headwater-cluster-"))
             self._resources.callback(shutil.rmtree, directory, ignore_errors=True)
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.directory = directory
         self._own_folder = _claim(directory / _OWN_FOLDER)
         self._resources.callback(FileLock(self._own_folder / ".lock").release)
@@ -132,7 +133,6 @@ class Nodes:
         return {
             **security,
             "node.id": node,
-            "headwater.initial.retention.unlimited": True,
             "listeners": f"{protocol}://{address},{_NODE_LISTENER}://{_HOST}:{ports.listener}",
             "advertised.listeners": f"{protocol}://{address},{_NODE_LISTENER}://{_HOST}:{ports.relay}",
             "listener.security.protocol.map": f"{protocol}:{protocol},{_NODE_LISTENER}:{protocol}",
@@ -306,7 +306,7 @@ class Nodes:
 
 def _claim(folder: Path) -> Path:
     """Creates and marks the folder for the files of a cluster, or checks its marker."""
-    folder.mkdir(parents=True, exist_ok=True)
+    folder.mkdir(exist_ok=True)
     names = [entry.name for entry in folder.iterdir()]
     if _MARKER not in names:
         if names:

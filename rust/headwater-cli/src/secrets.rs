@@ -42,7 +42,7 @@ impl Secrets {
     /// # Errors
     /// If a file cannot be written.
     pub fn create(env: &Env, directory: &Path) -> io::Result<Self> {
-        private::create_directory(directory).map_err(at(directory))?;
+        crashsafe::create_private_dir(&Disk::REAL, directory).map_err(at(directory))?;
         let (authority, certificate) = Authority::create(env.wall_ms()).map_err(io::Error::other)?;
         let secrets = Self { env: env.clone(), directory: directory.to_owned(), authority, certificate };
         secrets.write(Self::CA_FILE, &secrets.certificate)?;
@@ -70,7 +70,7 @@ impl Secrets {
         let names: Vec<String> = hosts.iter().cloned().chain(local).collect();
         let issued = self.authority.issue(&names, self.env.wall_ms()).map_err(io::Error::other)?;
         let path = self.directory.join(folder);
-        private::create_directory(&path).map_err(at(&path))?;
+        crashsafe::create_private_dir(&Disk::REAL, &path).map_err(at(&path))?;
         self.write_trust_store(folder)?;
         self.write(&format!("{folder}/{}", Self::NODE_FILE), &issued)
     }

@@ -63,6 +63,22 @@ pub fn create_dir_all(disk: &Disk, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Durably creates a directory that only its owner can enter. Its missing parents get the usual permissions, and a
+/// directory that exists keeps its own.
+pub fn create_private_dir(disk: &Disk, path: &Path) -> io::Result<()> {
+    // The system cannot create `data/.`.
+    let path = &PathBuf::from_iter(path.components());
+    if !disk.exists(path)? {
+        create_dir_all(disk, parent(path))?;
+        match disk.create_private_dir(path) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+            _ => disk.sync_dir(parent(path))?,
+        }
+    }
+    // Fails if a file has the name.
+    disk.create_dir_all(path)
+}
+
 /// Durably renames a file or directory, within one directory or across two.
 pub fn rename(disk: &Disk, from: &Path, to: &Path) -> io::Result<()> {
     disk.rename(from, to)?;

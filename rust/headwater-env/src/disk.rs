@@ -112,6 +112,12 @@ impl Disk {
         dispatch!(DiskKind, self.create_dir_all(path))
     }
 
+    /// Creates a directory that only its owner can enter. Its parent must exist. Not durable by itself, see
+    /// [`crate::crashsafe::create_private_dir`].
+    pub(crate) fn create_private_dir(&self, path: &Path) -> io::Result<()> {
+        dispatch!(DiskKind, self.create_private_dir(path))
+    }
+
     /// Renames a file or directory. Atomically replaces an existing file with the new name.
     ///
     /// On Windows, that file, or any file in a renamed directory, is held even by the handles of this process. See

@@ -17,27 +17,38 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 
-use headwater_broker::config::embedded_settings;
+use headwater_broker::config::settings_without_file;
 use headwater_broker::{BrokerConfig, ConfigError};
 use headwater_env::Env;
+use headwater_env::net::PortOpener;
 use tokio::sync::oneshot;
 
 const TOPICS_SETTING: &str = "headwater.initial.topics";
 const WORKER_THREADS: usize = 2;
 
 /// A running broker. Dropping it stops the broker, and blocks until it has stopped.
-#[derive(Debug)]
 #[must_use = "the broker stops when it is dropped"]
 pub struct Broker {
     address: SocketAddr,
+    port_opener: Option<PortOpener>,
     data_dir: PathBuf,
     thread: BrokerThread,
+}
+
+impl fmt::Debug for Broker {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut broker = formatter.debug_struct("Broker");
+        broker
+            .field("address", &self.bootstrap_servers())
+            .field("data_dir", &self.data_dir)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Broker {
     /// Prepares a broker with a new data directory, which is removed when the broker stops.
     pub fn temporary() -> Builder {
-        Builder { data_dir: None, settings: embedded_settings(), topics: Vec::new() }
+        Builder { data_dir: None, settings: settings_without_file(), topics: Vec::new() }
     }
 
     /// Prepares a broker that keeps its data in `data_dir`, and continues with the data that is there. A new directory
@@ -46,8 +57,11 @@ impl Broker {
         Builder { data_dir: Some(data_dir.into()), ..Self::temporary() }
     }
 
-    /// Returns `host:port`, for the client setting `bootstrap.servers`.
+    /// Returns `host:port`, for the client setting `bootstrap.servers`. Without the setting `listeners`, the first call
+    /// opens the port.
     pub fn bootstrap_servers(&self) -> String {
+        // If this fails, the client reports that it cannot connect.
+        drop(self.port_opener.as_ref().map(PortOpener::open));
         self.address.to_string()
     }
 
@@ -104,7 +118,7 @@ impl Builder {
             .map_err(Error::new)?;
         let mut thread = BrokerThread { keep_running: Some(keep_running), outcome, handle: Some(handle) };
         match started.await {
-            Ok((address, data_dir)) => Ok(Broker { address, data_dir, thread }),
+            Ok((address, port_opener, data_dir)) => Ok(Broker { address, port_opener, data_dir, thread }),
             Err(_) => thread.stop().await.and(Err(Error::new("`listeners` has no address for clients"))),
         }
     }
@@ -112,7 +126,7 @@ impl Builder {
     /// Runs the broker until the sender of `stop` is dropped.
     fn run(
         mut self,
-        started: oneshot::Sender<(SocketAddr, PathBuf)>,
+        started: oneshot::Sender<(SocketAddr, Option<PortOpener>, PathBuf)>,
         mut stop: oneshot::Receiver<()>,
     ) -> Result<(), Error> {
         // Declared before the runtime, so that it is removed after the last task has ended.
@@ -121,14 +135,18 @@ impl Builder {
             Some(path) => std::path::absolute(path).map_err(Error::new)?,
             None => {
                 temporary = tempfile::TempDir::with_prefix("headwater-").map_err(Error::new)?;
-                temporary.path().to_owned()
+                // The broker creates this one, and makes it private.
+                temporary.path().join("data")
             }
         };
         self.settings.push((TOPICS_SETTING.to_owned(), self.topics.join(",")));
-        let (config, mut unknown) =
+        let (mut config, mut unknown) =
             BrokerConfig::from_properties(Some(data_dir.clone()), self.settings).map_err(Error::new)?;
         if let Some(key) = unknown.pop() {
             return Err(Error::new(ConfigError::Unknown(key)));
+        }
+        if !config.values().contains_key("listeners") {
+            config.listen_on_demand();
         }
         headwater_env::descriptors::raise_limit();
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -143,7 +161,7 @@ impl Builder {
                 broker = headwater_broker::Broker::start(Env::real(), config, None) => broker.map_err(Error::new)?,
             };
             if let Some(address) = broker.local_address() {
-                drop(started.send((address, data_dir)));
+                drop(started.send((address, broker.port_opener(), data_dir)));
                 let _ = stop.await;
             }
             let closed = broker.stop().await.map_err(Error::new);

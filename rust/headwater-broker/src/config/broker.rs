@@ -95,7 +95,7 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::long("headwater.coordinator.log.records.min", "50000", "How many records a partition of the offsets topic or the transaction topic must have before its coordinator shortens it to the current state.").at_least(1),
     Key::int("headwater.decompressed.bytes.max", "268435456", "The largest decompressed size of a produced batch, in bytes, but at most 1/16 of `headwater.memory.bytes`. Larger batches are rejected, because consumers cannot read them.").valid(Valid::Between { least: 1_048_576, most: DECOMPRESSED_BYTES_MAX as i64 }),
     Key::string("headwater.flush", "fsync", "The default for the topic setting of the same name.").valid(Valid::OneOf(&["fsync", "none"])).dynamic(),
-    Key::boolean("headwater.initial.retention.unlimited", "false", "Whether a new data directory gets -1 as its default for `log.retention.hours`, and the largest `offsets.retention.minutes`, so that records and committed offsets stay unless a retention is set. The directory stores this choice, and later starts ignore the setting. `Broker` and `Cluster` set it to true."),
+    Key::boolean("headwater.initial.retention.unlimited", "true", "Whether a new cluster keeps records and committed offsets until a retention is set: its default for `log.retention.hours` is then -1, and for `offsets.retention.minutes` the largest value. With false, both are Kafka's seven days. The data directory stores this choice, and a node that joins a cluster takes it over, so later starts ignore the setting."),
     Key::string("headwater.initial.topics", "", "The topics to create when a node starts and they do not exist: a list of `NAME[:PARTITIONS[:REPLICAS]][:KEY=VALUE]…`, such as `orders:6,prices:cleanup.policy=[compact,delete]`.").null(),
     Key::password("headwater.initial.users", "The users to create when a node starts and the cluster has none: a list of `NAME:PASSWORD` or `NAME:VERIFIER`, with a SCRAM verifier in the format of RFC 5803."),
     Key::boolean("headwater.local.reads.enable", "true", "Whether consumers of the same user on the same machine read segment files directly instead of receiving them over TCP. Turn this off if other processes of that user in the same network namespace (containers) must not open the broker's files. Linux only, and never with TLS, SASL or ACLs."),
@@ -143,7 +143,7 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::long("log.retention.bytes", "-1", "The default for `retention.bytes`.").dynamic(),
     Key::long("log.retention.check.interval.ms", "300000", "How often the broker checks for segments to delete, in milliseconds.").at_least(1),
     Key::list("log.retention.groups", "", "The default for `retention.groups`, except for internal topics, whose names start with `_`. It must be the same on all nodes.").valid(Valid::Groups).dynamic(),
-    Key::int("log.retention.hours", "168", "The default for `retention.ms` in hours, unless minutes or milliseconds are given."),
+    Key::int("log.retention.hours", "168", "The default for `retention.ms` in hours, unless minutes or milliseconds are given. With `headwater.initial.retention.unlimited`, it is -1 until you set it."),
     Key::int("log.retention.minutes", "", "The default for `retention.ms` in minutes, unless milliseconds are given.")
         .null()
         .synonyms(&[("log.retention.hours", Unit::Hours)]),
@@ -181,7 +181,7 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::int("offsets.commit.timeout.ms", "5000", "How long an offset commit may take to be replicated before it fails, in milliseconds.").at_least(1),
     Key::int("offsets.load.buffer.size", "5242880", "How many bytes of the offsets topic are read at a time when groups are loaded.").at_least(1),
     Key::long("offsets.retention.check.interval.ms", "600000", "How often the broker checks for expired offsets, in milliseconds.").at_least(1),
-    Key::int("offsets.retention.minutes", "10080", "How long the offsets of a group without members are kept, in minutes.").at_least(1),
+    Key::int("offsets.retention.minutes", "10080", "How long the offsets of a group without members are kept, in minutes. With `headwater.initial.retention.unlimited`, they stay until you set it.").at_least(1),
     Key::int("offsets.topic.compression.codec", "0", "The compression codec of the offsets topic.").only_default("the offsets topic is never compressed, so use `0`").tuning(),
     Key::int("offsets.topic.num.partitions", "50", "The number of partitions of the offsets topic. Only used when the topic is created.").at_least(1),
     Key::short("offsets.topic.replication.factor", "3", "The number of replicas of the offsets topic, limited to the number of brokers.").at_least(1),

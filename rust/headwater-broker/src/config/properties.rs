@@ -26,6 +26,8 @@ pub struct BrokerConfig {
     /// The entries of `listeners` for controllers; see [`controller_ports`](Self::controller_ports).
     controllers: Vec<Listener>,
     advertised_controllers: Vec<Listener>,
+    /// See [`listen_on_demand`](Self::listen_on_demand).
+    pub(crate) listens_on_demand: bool,
     /// Why the values of tuning keys were replaced by their defaults.
     pub(crate) replaced: Vec<String>,
     /// The result of [`memory_in`](Self::memory_in), once the broker starts.
@@ -53,14 +55,6 @@ pub fn settings_without_file() -> Vec<(String, String)> {
     vec![("group.initial.rebalance.delay.ms".to_owned(), "200".to_owned())]
 }
 
-/// Returns the settings of a broker inside another program, where they differ from the defaults. Its user expects to
-/// find the records again, however long the program has not run.
-pub fn embedded_settings() -> Vec<(String, String)> {
-    let mut settings = settings_without_file();
-    settings.push(("headwater.initial.retention.unlimited".to_owned(), "true".to_owned()));
-    settings
-}
-
 impl BrokerConfig {
     /// Creates a configuration with default values, its data in `data_dir`, and one plaintext listener on a free port
     /// of 127.0.0.1.
@@ -72,6 +66,7 @@ impl BrokerConfig {
             advertised: Vec::new(),
             controllers: Vec::new(),
             advertised_controllers: Vec::new(),
+            listens_on_demand: false,
             replaced: Vec::new(),
             memory: Memory::FULL,
         }
@@ -199,6 +194,12 @@ impl BrokerConfig {
     /// Replaces the listeners. Without any, only clients in the same process can connect.
     pub fn listen(&mut self, listeners: Vec<Listener>) {
         self.listeners = listeners;
+    }
+
+    /// Keeps the port closed until [`BrokerHandle::port_opener`](crate::BrokerHandle::port_opener) opens it. This only
+    /// applies to a single listener with an IP address, in a cluster without other nodes.
+    pub fn listen_on_demand(&mut self) {
+        self.listens_on_demand = true;
     }
 
     /// Replaces the advertised listeners. Without any, clients get the addresses of the listeners.

@@ -95,7 +95,7 @@ pub(super) const TOPIC_KEYS: &[Key] = &[
     Key::list("retention.groups", "", "The groups that retention by time waits for: a record only expires once all of them have committed an offset after it. Their offsets in the topic do not expire. `retention.bytes` and compaction do not wait.")
         .valid(Valid::Groups)
         .synonyms(&[("log.retention.groups", Unit::Same)]),
-    Key::long("retention.ms", "604800000", "The age, by record timestamp, at which segments are deleted, in milliseconds; -1 for no limit.")
+    Key::long("retention.ms", "604800000", "The age, by record timestamp, at which segments are deleted, in milliseconds; -1 for no limit, which is the default with `headwater.initial.retention.unlimited`.")
         .at_least(-1)
         .synonyms(&[
             ("log.retention.ms", Unit::Same),

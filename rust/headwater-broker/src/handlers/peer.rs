@@ -101,7 +101,9 @@ pub(crate) async fn handle(call: Call, request: PeerRequest, parts: &Parts<'_>) 
         Kind::Join => {
             let joining_node =
                 decode(&request.body).ok_or(HandlerError::Disconnect("malformed join request"))?;
-            encode(&add_node(&call, config, cluster, joining_node, request.incarnation).await)
+            let outcome = add_node(&call, config, cluster, joining_node, request.incarnation).await;
+            // Earlier versions neither send nor read the second part.
+            encode(&(outcome, partitions.log_dir.has_unlimited_retention()))
         }
         Kind::Certificate => {
             let chain =

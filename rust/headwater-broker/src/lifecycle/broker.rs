@@ -43,7 +43,7 @@ use headwater_controller::{
     AccessError, BrokerError, BrokerRegistration, Endpoint, METADATA_LEVEL_MAX, MetadataImage, ProposeError,
     is_newly_recovered, only_copies,
 };
-use headwater_env::net::{self, LocalListener, MemoryNetwork, listen_local};
+use headwater_env::net::{self, LocalListener, MemoryNetwork, PortOpener, ReservedPort, listen_local};
 use headwater_env::{Env, LONG_PATIENCE};
 use headwater_log::{Log, LogDir, LogDirOptions, OpenDirError, StorageError, compaction_keys_in};
 use headwater_macros::boxed;
@@ -164,15 +164,22 @@ async fn start_behind(
     memory: Option<MemoryNetwork>,
 ) -> Result<BrokerHandle, StartError> {
     let env = gate.tasks.env();
-    let sockets = bind(env, config.listeners()).await?;
+    let (sockets, port_opener) = match reserve(&config)? {
+        Some((socket, opener)) => (vec![socket], Some(opener)),
+        None => (bind(env, config.listeners()).await?, None),
+    };
     let audit = gate.security.audit.clone();
     gate.tasks.spawn_until_stop("audit", async move { audit.run().await });
     // Simulated machines have no local sockets.
-    let has_tcp = sockets.iter().any(|(_, socket, _)| matches!(socket, net::Listener::Tcp(_)));
+    let has_tcp = sockets
+        .iter()
+        .any(|(_, socket, _)| matches!(socket, net::Listener::Tcp(_) | net::Listener::Reserved(_)));
     let local = if has_tcp { bind_local(env, &config) } else { None };
     let mut addresses = Vec::new();
     for ((listener, socket, address), secured) in sockets.into_iter().zip(&gate.security.listeners) {
-        tracing::info!(listener = listener.name, %address, "listening");
+        if port_opener.is_none() {
+            tracing::info!(listener = listener.name, %address, "listening");
+        }
         gate.tasks.spawn("accept-tcp", accept_tcp(gate.clone(), secured.clone(), socket));
         if let Some(tls) = secured.tls.clone() {
             let watch = certificates::Watch {
@@ -201,7 +208,7 @@ async fn start_behind(
     let identity = membership::find(gate, config, &addresses).await?;
     gate.startup.wait_for(opening);
     let log_dir = open_log_dir(env, &identity).await?;
-    let started = start_in(gate, identity, memory, log_dir.clone(), addresses, local_name).await;
+    let started = start_in(gate, identity, memory, log_dir.clone(), addresses, port_opener, local_name).await;
     if started.is_err()
         && let Err(error) = log_dir.close().await
     {
@@ -227,7 +234,9 @@ async fn open_log_dir(env: &Env, identity: &NodeIdentity) -> Result<LogDir, Open
     let millis = |name| config.duration(name).max(Duration::from_millis(1));
     let options = LogDirOptions {
         cluster_id: identity.cluster_id,
-        unlimited_retention_if_new: config.flag("headwater.initial.retention.unlimited"),
+        // A node that already belongs to a cluster has the rule of that cluster.
+        unlimited_retention_if_new: identity.cluster_id.is_none()
+            && config.flag(membership::UNLIMITED_RETENTION),
         retention_check_interval: millis("log.retention.check.interval.ms"),
         compaction_check_interval: config
             .flag("log.cleaner.enable")
@@ -248,6 +257,7 @@ async fn start_in(
     memory: Option<MemoryNetwork>,
     log_dir: LogDir,
     addresses: Vec<(Listener, SocketAddr)>,
+    port_opener: Option<PortOpener>,
     local_name: Option<Arc<str>>,
 ) -> Result<BrokerHandle, StartError> {
     let NodeIdentity { mut config, incarnation, is_new, .. } = identity;
@@ -262,11 +272,18 @@ async fn start_in(
         node: node.clone(),
         memory: memory.clone(),
         addresses,
+        port_opener,
         stopped: tokio::sync::Mutex::new(false),
     };
     let handle = BrokerHandle { inner: Arc::new(inner) };
     // Before registering: other nodes must reach this one first.
     gate.open_to_nodes(server.clone());
+    if let Some(opener) = &handle.inner.port_opener
+        && !addresses::of_others(&node.config, &node.cluster).is_empty()
+        && let Err(error) = opener.open()
+    {
+        tracing::warn!(%error, "cannot open the port for the other nodes");
+    }
     node.startup.wait_for("other nodes to accept a connection, which reveals the address of this one");
     let endpoints =
         addresses::to_register(&node.env, &node.config, &node.cluster, &handle.inner.addresses).await;
@@ -515,6 +532,22 @@ async fn with_quorum<T, F: Future<Output = Result<T, BrokerError>>>(
     }
 }
 
+/// Binds the listener without opening it, if the broker [listens on demand](BrokerConfig::listen_on_demand).
+fn reserve(config: &BrokerConfig) -> Result<Option<(Bound, PortOpener)>, StartError> {
+    if let [listener] = config.listeners()
+        && config.listens_on_demand
+        && let Ok(ip) = listener.host.parse()
+        && addresses::configured(config)?.is_empty()
+    {
+        let failed = |source| StartError::Listen { address: listener.bind_address(), source };
+        let (port, opener) = ReservedPort::bind(SocketAddr::new(ip, listener.port)).map_err(failed)?;
+        let socket = net::Listener::Reserved(port);
+        let address = socket.local_addr().map_err(failed)?;
+        return Ok(Some(((listener.clone(), socket, address), opener)));
+    }
+    Ok(None)
+}
+
 async fn bind(env: &Env, listeners: &[Listener]) -> Result<Vec<Bound>, StartError> {
     let mut bound = Vec::with_capacity(listeners.len());
     for listener in listeners {
@@ -566,6 +599,7 @@ struct Inner {
     node: Arc<Node>,
     memory: Option<MemoryNetwork>,
     addresses: Vec<(Listener, SocketAddr)>,
+    port_opener: Option<PortOpener>,
     stopped: tokio::sync::Mutex<bool>,
 }
 
@@ -589,6 +623,11 @@ impl BrokerHandle {
     /// Returns the address of the first TCP listener, with the actual port; `None` without listeners.
     pub fn local_address(&self) -> Option<SocketAddr> {
         self.inner.addresses.first().map(|(_, address)| *address)
+    }
+
+    /// Returns what opens the port, if the broker [listens on demand](BrokerConfig::listen_on_demand).
+    pub fn port_opener(&self) -> Option<PortOpener> {
+        self.inner.port_opener.clone()
     }
 
     /// Returns the names and addresses of all TCP listeners.

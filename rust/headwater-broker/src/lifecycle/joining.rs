@@ -43,8 +43,9 @@ const JOINING_FILE_BYTES_MAX: usize = 64;
 pub(crate) enum SearchOutcome {
     /// The node creates the cluster.
     Founder,
-    /// The node joined, with this id for its metadata directory.
-    Joined { directory: Uuid, membership: Membership },
+    /// The node joined, with this id for its metadata directory. Nodes of earlier versions do not tell whether their
+    /// cluster has unlimited retention.
+    Joined { directory: Uuid, membership: Membership, has_unlimited_retention: Option<bool> },
 }
 
 /// The search of a node for its cluster.
@@ -146,10 +147,13 @@ impl Search<'_> {
         };
         let message = (Kind::Join, encode(&joining_node));
         let answer = self.peers.send_to_address((&address.host, address.port), message, JOIN_TIMEOUT).await;
-        match answer.map(|answer| decode::<Result<Membership, JoinError>>(&answer)) {
+        type Outcome = Result<Membership, JoinError>;
+        let extended = answer.as_ref().ok().and_then(|answer| decode::<(Outcome, bool)>(answer));
+        let has_unlimited_retention = extended.map(|(_, is_unlimited)| is_unlimited);
+        match answer.map(|answer| decode::<Outcome>(&answer)) {
             Ok(Some(Ok(membership))) => {
                 tracing::info!(cluster_id = %membership.cluster_id, node_id = membership.node_id, "joined the cluster");
-                Ok(Ok(SearchOutcome::Joined { directory, membership }))
+                Ok(Ok(SearchOutcome::Joined { directory, membership, has_unlimited_retention }))
             }
             Ok(Some(Err(error @ (JoinError::Propose(_) | JoinError::NotFencedYet { .. })))) => {
                 Ok(Err(error.to_string()))
@@ -182,6 +186,7 @@ fn stored_id(env: &Env, metadata: &Path) -> io::Result<Uuid> {
         return id.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it contains no valid id"));
     }
     let id = Uuid::random(|bytes| env.fill_random(bytes));
+    crashsafe::create_private_dir(disk, crashsafe::parent(metadata))?;
     crashsafe::create_dir_all(disk, metadata)?;
     crashsafe::write_file(disk, &path, id.to_string().as_bytes())?;
     Ok(id)

@@ -24,6 +24,8 @@ use crate::partition::LocalPartitions;
 use crate::peers::{Kind, Peers, Sender, decode, encode};
 use crate::start_error::StartError;
 
+/// The setting for the default retention of a new cluster.
+pub(crate) const UNLIMITED_RETENTION: &str = "headwater.initial.retention.unlimited";
 /// Contains the boot id of the machine when the broker last started.
 const BOOT_FILE: &str = ".headwater-boot-id";
 const BOOT_ID_BYTES_MAX: usize = 1024;
@@ -109,10 +111,18 @@ pub(crate) async fn find(
     };
     match search.run().await? {
         SearchOutcome::Founder => Ok(NodeIdentity { config, cluster_id, incarnation, is_new: true }),
-        SearchOutcome::Joined { directory, membership } => {
+        SearchOutcome::Joined { directory, membership, has_unlimited_retention } => {
+            // An earlier version only has it if it was configured, which then applies to this node, too.
+            let is_configured = config.values().get(UNLIMITED_RETENTION).is_some_and(|value| value == "true");
+            if has_unlimited_retention.unwrap_or(is_configured) {
+                let disk = env.disk().clone();
+                let path = config.data_dir().to_owned();
+                let stored = env.blocking(move || LogDir::store_unlimited_retention(&disk, &path)).await;
+                stored.map_err(|source| StartError::File { path: config.data_dir().to_owned(), source })?;
+            }
             config.set("node.id", &membership.node_id.to_string())?;
-            // Store the membership before anything else, so that a restarted node knows that it belongs to this
-            // cluster.
+            // Store the membership before the directory is opened, so that a restarted node knows that it belongs to
+            // this cluster. It then searches no more, so the retention must already be stored.
             let env = env.clone();
             env.clone().blocking(move || Owner::join(&env, &metadata, directory, membership)).await?;
             Ok(NodeIdentity { config, cluster_id: Some(membership.cluster_id), incarnation, is_new: true })

@@ -128,6 +128,8 @@ impl Cluster {
         let mut config = BrokerConfig::new("/data");
         config.listen(vec![listener.clone()]);
         config.set("controller.quorum.bootstrap.servers", &self.addresses).unwrap();
+        // Records and offsets expire after Kafka's seven days.
+        config.set("headwater.initial.retention.unlimited", "false").unwrap();
         for (name, value) in self.settings {
             config.set(name, value).unwrap();
         }

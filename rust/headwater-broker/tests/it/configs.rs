@@ -181,7 +181,7 @@ async fn errors_name_the_key_and_the_expected_value() {
     for response in client.call(&twice, 1).await.responses {
         assert_eq!(ErrorCode::from_wire(response.error_code), ErrorCode::InvalidRequest);
     }
-    assert_eq!(value(&mut client, TOPIC, "t", "retention.ms").await.config_source, 5, "nothing has changed");
+    assert_eq!(value(&mut client, TOPIC, "t", "retention.ms").await.config_source, 4, "nothing has changed");
     for (name, expected) in [
         ("missing", ErrorCode::UnknownTopicOrPartition),
         ("bad name", ErrorCode::InvalidTopicException),

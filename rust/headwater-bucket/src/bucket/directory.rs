@@ -227,6 +227,7 @@ impl Files {
         let folder = self.root.join(WORK_FOLDER);
         let mut is_prepared = self.is_prepared.lock();
         if !*is_prepared {
+            crashsafe::create_private_dir(disk, &self.root)?;
             crashsafe::create_dir_all(disk, &folder)?;
             for entry in disk.read_dir(&folder)? {
                 let number = entry.name.strip_prefix(INCOMPLETE_PREFIX).unwrap_or_default();

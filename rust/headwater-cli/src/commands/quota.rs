@@ -86,6 +86,7 @@ impl Set {
         let (entity, rest) = required_entity(&self.words)?;
         let quotas = limits(rest)?;
         let changes = quotas.iter().map(|(key, limit)| (key.clone(), Some(*limit))).collect();
+        entity.check(&changes).map_err(Failure::usage)?;
         alter(&self.client.admin(session).await?, &entity, changes).await?;
         report("set", &entity, &quotas);
         if let Some((kind, _)) = entity.0.iter().find(|(_, name)| name.as_deref() == Some("default")) {

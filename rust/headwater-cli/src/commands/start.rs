@@ -9,7 +9,6 @@ use clap::Args;
 use headwater_broker::config::{PLAINTEXT, settings_without_file};
 use headwater_broker::{Broker, BrokerConfig, BrokerFailure, FaultSource, Listener, StartError};
 use headwater_client::config::properties;
-use headwater_env::real::private;
 use headwater_env::{Disk, crashsafe};
 use headwater_error::Explain;
 
@@ -205,11 +204,6 @@ impl Server {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         prepare_process();
         let data = self.config.data_dir().to_owned();
-        if self.config.has_secured_listener() {
-            // Other users of the machine must not read records without a login. If the directory cannot be created,
-            // `Broker::start` reports why.
-            drop(private::create_directory(&data));
-        }
         // Start HTTP before the broker, so that liveness checks pass during a long recovery.
         let http = match &self.http {
             Some(http) => {

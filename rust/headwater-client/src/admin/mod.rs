@@ -5,6 +5,7 @@
 //!
 //! Not supported yet: delegation tokens.
 
+mod access_checks;
 mod acls;
 mod append;
 mod cluster;
@@ -37,6 +38,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use access_checks::check_user_name;
 pub use acls::{Acl, AclFilter, AclOperation, PatternType, Permission, ResourceType};
 pub(crate) use configs::Configs;
 pub use features::{Feature, Features, UpgradeType};

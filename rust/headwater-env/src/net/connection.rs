@@ -4,7 +4,7 @@
 use std::io;
 use std::net::SocketAddr;
 
-use super::{MemoryConnection, TcpListener, TcpStream};
+use super::{MemoryConnection, ReservedPort, TcpListener, TcpStream};
 #[cfg(feature = "sim")]
 use crate::sim::SimListener;
 
@@ -13,6 +13,8 @@ use crate::sim::SimListener;
 pub enum Listener {
     /// A socket of the system.
     Tcp(TcpListener),
+    /// A socket of the system that begins to listen later.
+    Reserved(ReservedPort),
     /// A port of a simulated machine.
     #[cfg(feature = "sim")]
     Simulated(SimListener),
@@ -38,6 +40,10 @@ impl Listener {
                 let (stream, peer) = listener.accept().await?;
                 Ok((Connection::Tcp(stream), peer))
             }
+            Self::Reserved(port) => {
+                let (stream, peer) = port.accept().await?;
+                Ok((Connection::Tcp(stream), peer))
+            }
             #[cfg(feature = "sim")]
             Self::Simulated(listener) => {
                 let (connection, peer) = listener.accept().await?;
@@ -53,6 +59,7 @@ impl Listener {
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Tcp(listener) => listener.local_addr(),
+            Self::Reserved(port) => Ok(port.local_addr()),
             #[cfg(feature = "sim")]
             Self::Simulated(listener) => Ok(listener.local_addr()),
         }

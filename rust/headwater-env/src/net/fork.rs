@@ -74,6 +74,11 @@ impl<S: AsFd> ProcessOwned<S> {
         let slot = Slot::take(socket.as_fd().as_raw_fd());
         Self { socket: Some(socket), slot, pid: process::id() }
     }
+
+    /// Returns the socket, without shutting it down. Children no longer close it.
+    pub(crate) fn into_inner(mut self) -> S {
+        self.socket.take().expect("the socket is there until it is dropped")
+    }
 }
 
 impl<S: AsFd> Deref for ProcessOwned<S> {

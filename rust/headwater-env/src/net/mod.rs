@@ -15,6 +15,7 @@ mod local;
     expect(dead_code, reason = "only simulated machines have addresses and break connections")
 )]
 mod memory;
+mod reserved;
 #[cfg(target_os = "linux")]
 mod sendfile;
 mod staggered;
@@ -36,6 +37,7 @@ pub use memory::{
     DIRECTION_BYTES_MAX, FRAME_OVERHEAD_BYTES, Frame, MemoryConnection, MemoryListener, MemoryNetwork,
     MemoryReceiver, MemorySender, PENDING_CONNECTIONS_MAX,
 };
+pub use reserved::{PortOpener, ReservedPort};
 #[cfg(target_os = "linux")]
 pub use sendfile::{Descriptor, is_cached, read_ahead, sendfile};
 pub use staggered::first_success;

@@ -13,6 +13,10 @@ impl<S> ProcessOwned<S> {
     pub(crate) fn new(socket: S) -> Self {
         Self(socket)
     }
+
+    pub(crate) fn into_inner(self) -> S {
+        self.0
+    }
 }
 
 impl<S> Deref for ProcessOwned<S> {

@@ -20,7 +20,7 @@ use super::stream::Stream;
 use crate::{descriptors, os};
 
 /// How many connections can wait to be accepted.
-const BACKLOG: i32 = 1024;
+pub(super) const BACKLOG: i32 = 1024;
 
 /// An idle connection is probed after this time, to detect peers that have lost power.
 pub(crate) const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
@@ -124,6 +124,12 @@ fn bind(address: SocketAddr) -> io::Result<ProcessOwned<tokio::net::TcpListener>
 }
 
 impl TcpListener {
+    /// Takes a socket that listens and does not block.
+    pub(super) fn from_socket(socket: Socket) -> io::Result<Self> {
+        let socket = ProcessOwned::new(tokio::net::TcpListener::from_std(socket.into())?);
+        Ok(Self { sockets: vec![socket], turn: AtomicUsize::new(0) })
+    }
+
     /// Waits for the next connection. An error affects one connection, or means that only the descriptors that are
     /// reserved for files are left. The listener remains usable.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {

@@ -150,6 +150,10 @@ impl RealDisk {
         fs::create_dir_all(self.native(path)?)
     }
 
+    pub(crate) fn create_private_dir(&self, path: &Path) -> io::Result<()> {
+        os::create_private_directory(&self.native(path)?)
+    }
+
     pub(crate) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         fs::rename(self.native(from)?, self.native(to)?).map_err(|error| mark_held_name(error, &[from, to]))
     }

@@ -1,4 +1,4 @@
-//! Files and directories that only their owner can read, for keys and passwords.
+//! Files that only their owner can read, for keys and passwords.
 
 #![expect(clippy::disallowed_methods, reason = "this module implements file access")]
 
@@ -7,15 +7,6 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use crate::{Disk, crashsafe, os};
-
-/// Durably creates a directory. Its missing parents get the usual permissions. Does nothing if it exists.
-pub fn create_directory(path: &Path) -> io::Result<()> {
-    crashsafe::create_dir_all(&Disk::REAL, crashsafe::parent(path))?;
-    if !path.is_dir() {
-        os::create_private_directory(path)?;
-    }
-    Disk::REAL.sync_dir(crashsafe::parent(path))
-}
 
 /// Durably creates a file. Fails with `AlreadyExists` if the name exists, also as a link.
 pub fn create_file(path: &Path, bytes: &[u8]) -> io::Result<()> {

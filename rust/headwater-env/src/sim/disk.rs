@@ -270,6 +270,11 @@ impl Mount {
         self.world()?.create_dir_all(path)
     }
 
+    /// A simulated machine has only one user.
+    pub(crate) fn create_private_dir(&self, path: &Path) -> io::Result<()> {
+        self.create_dir_all(path)
+    }
+
     pub(crate) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.world()?.rename(from, to)
     }

@@ -73,6 +73,8 @@ function Differences({ before, after }) {
 /** Registers the first version of a subject, or one that starts as a copy of `base`. */
 function Register({ base }) {
   async function register({ subject = base.subject, schemaType = base.schemaType, schema }) {
+    // Serializers would never find a subject that was pasted with a space.
+    if (!base) subject = subject.trim();
     const body = { schema, schemaType, references: base?.references };
     const { version } = await call("POST", at("subjects", subject, "versions"), body);
     location.hash = link("schemas", subject);

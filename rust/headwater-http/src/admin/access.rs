@@ -7,7 +7,7 @@ use axum::extract::{Path, Query};
 use axum::response::NoContent;
 use headwater_client::ErrorCode;
 use headwater_client::admin::{
-    Acl, AclFilter, PatternType, QuotaChanges, QuotaEntity, ScramMechanism, ScramPassword,
+    Acl, AclFilter, PatternType, QuotaChanges, QuotaEntity, ScramMechanism, ScramPassword, check_user_name,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -37,6 +37,7 @@ pub(crate) async fn set_password(
     Path(user): Path<String>,
     JsonBody(new): JsonBody<NewPassword>,
 ) -> Done {
+    check_user_name(&user).map_err(Error::unprocessable)?;
     if new.password.is_empty() {
         return Err(Error::unprocessable("the password is empty"));
     }
@@ -105,7 +106,8 @@ pub(crate) async fn acls(call: AdminCall) -> Answer {
 
 pub(crate) async fn create_acl(call: AdminCall, JsonBody(fields): JsonBody<AclFields>) -> Done {
     let acl = fields.parse().map_err(Error::unprocessable)?;
-    only(call.admin.create_acls(&[acl]).await?)?;
+    acl.check().map_err(Error::unprocessable)?;
+    only(call.admin.create_checked_acls(&[acl]).await?)?;
     Ok(NoContent)
 }
 
@@ -140,6 +142,8 @@ pub(crate) struct Quota {
 }
 
 pub(crate) async fn alter_quotas(call: AdminCall, JsonBody(quota): JsonBody<Quota>) -> Done {
-    let changes = [(QuotaEntity(quota.entity), quota.values)].into();
+    let entity = QuotaEntity(quota.entity);
+    entity.check(&quota.values).map_err(Error::unprocessable)?;
+    let changes = [(entity, quota.values)].into();
     only(call.admin.alter_client_quotas(&changes, false).await?).map(|()| NoContent)
 }

@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
-use headwater_env::{Disk, Env, OpenMode, crashsafe};
+use headwater_env::{Disk, Env, crashsafe};
 use headwater_record::Uuid;
 
-use super::{LogDirOptions, OpenDirError};
+use super::{LogDir, LogDirOptions, OpenDirError};
 use crate::checkpoint::read_text;
 use crate::context::{Context, read_failed};
 
@@ -15,7 +15,7 @@ pub(crate) const FILE_NAME: &str = "meta.properties";
 const VERSION: &str = "1";
 /// An empty file that marks a directory without a default retention by time. It is separate, so that the choice survives
 /// the loss of `meta.properties`.
-const UNLIMITED_RETENTION_FILE: &str = "headwater-unlimited-retention";
+pub(super) const UNLIMITED_RETENTION_FILE: &str = "headwater-unlimited-retention";
 
 /// The content of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,10 +97,9 @@ impl Metadata {
         }
         if options.unlimited_retention_if_new {
             // First, because the directory is no longer new once it has `meta.properties`.
-            let path = directory.join(UNLIMITED_RETENTION_FILE);
-            let created = context.env.disk().open(&path, OpenMode::Create);
-            created.map_err(|error| context.write_failed(&path, "create", error))?;
-            context.try_sync_dir(directory)?;
+            LogDir::store_unlimited_retention(context.env.disk(), directory).map_err(|error| {
+                context.write_failed(&directory.join(UNLIMITED_RETENTION_FILE), "create", error)
+            })?;
         }
         let cluster_id = cluster_id.unwrap_or_else(|| random_uuid(&context.env)).to_string();
         let made = Metadata { cluster_id, node_id, directory_id: random_uuid(&context.env) };

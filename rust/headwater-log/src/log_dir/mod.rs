@@ -25,6 +25,7 @@ mod scrubbing;
 mod temporary;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,7 +33,7 @@ use std::time::Duration;
 
 pub use folders::{FoundLog, find_logs};
 use headwater_env::sync::{Mutex, MutexGuard};
-use headwater_env::{DirLock, Disk, Env, Latencies, LockError, TaskHandle, crashsafe};
+use headwater_env::{DirLock, Disk, Env, Latencies, LockError, OpenMode, TaskHandle, crashsafe};
 use headwater_macros::boxed;
 use headwater_record::{TopicPartition, Uuid};
 pub use load::{LoadFailure, LoadedLogs, Placement};
@@ -226,7 +227,7 @@ impl LogDir {
         let mut context = Context::standalone(env.clone(), directory, false);
         context.health = Arc::clone(&health);
         context.counters = Arc::clone(&counters);
-        crashsafe::create_dir_all(env.disk(), directory)
+        crashsafe::create_private_dir(env.disk(), directory)
             .map_err(|error| context.write_failed(directory, "create", error))?;
         let lock = temporary::lock_to_keep(env.disk(), directory)?;
         let reserve = Arc::new(Reserve::open(env.clone(), directory));
@@ -299,6 +300,15 @@ impl LogDir {
     /// choice; the caller applies it.
     pub fn has_unlimited_retention(&self) -> bool {
         self.0.has_unlimited_retention
+    }
+
+    /// Durably gives [unlimited retention](Self::has_unlimited_retention) to a directory that is not open yet. Blocking.
+    ///
+    /// # Errors
+    /// If the directory cannot be written.
+    pub fn store_unlimited_retention(disk: &Disk, directory: &Path) -> io::Result<()> {
+        disk.open(&directory.join(metadata::UNLIMITED_RETENTION_FILE), OpenMode::Create)?;
+        disk.sync_dir(directory)
     }
 
     /// The data directory.

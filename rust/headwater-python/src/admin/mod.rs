@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use headwater_client::admin::{
     AclFilter, ConfigChange, ConfigResource, GroupDescription, ItemResults, MemberName, NewPartitions,
     NewTopic, OffsetSpec, QuotaChanges, QuotaEntity, ScramMechanism, ScramPassword, TopicDescription,
+    check_user_name,
 };
 use headwater_client::{AdminConfig, ClientError, Node, OffsetAndMetadata, PartitionMetadata};
 use headwater_error::Explain;
@@ -18,6 +19,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString, PyTuple};
 
 use crate::admin::settings::{config_value, read_changes};
+use crate::broker::Broker;
 use crate::call::{Client, Outcome, Style, call};
 use crate::convert::client_settings::{ClientSettings, merged, warn};
 use crate::convert::cluster;
@@ -239,6 +241,10 @@ impl Admin {
     }
 
     fn describe_cluster(slf: &Bound<'_, Self>) -> Outcome {
+        // The result shows the address, so the port must be open.
+        if let Ok(broker) = slf.get().cluster.bind(slf.py()).cast::<Broker>() {
+            broker.get().bootstrap_servers(slf.py())?;
+        }
         call(slf, async move |py, this| {
             let cluster = this.style.wait(py, this.inner.describe_cluster()).await?;
             let nodes = cluster.nodes.iter().map(|found| node(py, found)).collect::<PyResult<Vec<_>>>()?;
@@ -405,7 +411,7 @@ impl Admin {
     fn create_acls(slf: &Bound<'_, Self>, acls: &Bound<'_, PyAny>) -> Outcome {
         let acls = access::read_each(acls, access::read_acl)?;
         call(slf, async move |py, this| {
-            let outcomes = this.style.wait(py, this.inner.create_acls(&acls)).await?;
+            let outcomes = this.style.wait(py, this.inner.create_checked_acls(&acls)).await?;
             all_or_error(py, outcomes).map(|_| ())
         })
     }
@@ -457,6 +463,7 @@ impl Admin {
         iterations: u32,
         salt: Option<Vec<u8>>,
     ) -> Outcome {
+        check_user_name(&user).map_err(|why| misuse(slf.py(), &why))?;
         let password = ScramPassword { password: access::read_password(password)?, iterations, salt };
         let mechanisms = match mechanisms {
             Some(names) => access::read_mechanisms(names)?,
@@ -513,7 +520,9 @@ impl Admin {
         changes: QuotaChanges,
         validate_only: bool,
     ) -> Outcome {
-        let changes = BTreeMap::from([(access::read_entity(entity)?, changes)]);
+        let entity = access::read_entity(entity)?;
+        entity.check(&changes).map_err(|why| misuse(slf.py(), &why))?;
+        let changes = BTreeMap::from([(entity, changes)]);
         call(slf, async move |py, this| {
             let outcomes =
                 this.style.wait(py, this.inner.alter_client_quotas(&changes, validate_only)).await?;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use headwater_broker::{BrokerHandle, METADATA_DIRECTORY};
-use headwater_env::net::MemoryNetwork;
+use headwater_env::net::{MemoryNetwork, PortOpener};
 use headwater_env::real::FileId;
 use headwater_env::sync::Mutex;
 use headwater_error::Explain;
@@ -43,7 +43,11 @@ pub(crate) struct Embedded {
     pub(crate) lock_file: Option<FileId>,
     /// `None` if the caller chose the directory, or after it was removed.
     pub(crate) temporary: Mutex<Option<Temporary>>,
+    /// The port may still be closed; [`Embedded::address`] opens it.
     pub(crate) bootstrap_servers: Option<String>,
+    pub(crate) port_opener: Option<PortOpener>,
+    /// Whether the data directory names the address, for other processes that find it locked.
+    pub(crate) is_address_written: AtomicBool,
     pub(crate) arguments: Arguments,
     /// The number of `Broker` objects that keep it running.
     pub(crate) users: AtomicUsize,
@@ -127,6 +131,22 @@ pub(crate) fn stop(py: Python<'_>, broker: &Embedded) -> PyResult<()> {
 }
 
 impl Embedded {
+    /// Opens the port and returns its address. `None` if the broker has no port.
+    pub(crate) fn address(&self, py: Python<'_>) -> PyResult<Option<&str>> {
+        let Some(address) = self.bootstrap_servers.as_deref() else { return Ok(None) };
+        if let Some(Err(error)) = self.port_opener.as_ref().map(PortOpener::open) {
+            let message = format!("cannot listen on {address}: {error}");
+            return Err(ExceptionClass::ConnectionFailed.error(py, &message, None, true, false));
+        }
+        if self.owner.is_current()
+            && self.handle.lock().is_some()
+            && !self.is_address_written.swap(true, Ordering::Relaxed)
+        {
+            headwater_cli::write_address(&self.directory, Some(address));
+        }
+        Ok(Some(address))
+    }
+
     /// Marks the broker as stopped. Returns its handle to the first caller, who must stop it.
     pub(crate) fn take(&self) -> Option<Handle> {
         drop(self.console.take());

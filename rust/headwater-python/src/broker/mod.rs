@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use headwater_broker::config::{broker_keys, embedded_settings, nearest_key};
+use headwater_broker::config::{broker_keys, nearest_key, settings_without_file};
 use headwater_broker::{BrokerConfig, ConfigError, FaultSource, Listener, StartError};
 use headwater_client::Bootstrap;
 use headwater_env::net::MemoryNetwork;
 use headwater_env::sync::Mutex;
-use headwater_env::{LockError, descriptors};
+use headwater_env::{Disk, LockError, crashsafe, descriptors};
 use headwater_error::Explain;
 use headwater_log::{Log, OpenDirError, StorageError};
 use headwater_macros::from_stub;
@@ -59,15 +59,20 @@ pub(crate) struct Broker {
     secrets: Option<Py<PyAny>>,
 }
 
-/// The argument `listen`: an address, or a port of localhost.
-struct Listen(String);
+/// The argument `listen`.
+enum Listen {
+    /// It was left out: a free port, which opens when its address is first used.
+    OnDemand,
+    /// An address, or a port of localhost.
+    At(String),
+}
 
 impl<'py> FromPyObject<'_, 'py> for Listen {
     type Error = PyErr;
 
     fn extract(given: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
         let text = given.str()?.to_string();
-        Ok(Self(if text.parse::<u16>().is_ok() { format!("localhost:{text}") } else { text }))
+        Ok(Self::At(if text.parse::<u16>().is_ok() { format!("localhost:{text}") } else { text }))
     }
 }
 
@@ -115,6 +120,9 @@ impl Prepared {
             _ if !secure => None,
             None => return Err(misuse(py, "secure=True needs an address in listen")),
             Some(Listener { host, .. }) => {
+                // Otherwise it would be created as the parent of the secrets, and not be private. If this fails, so
+                // does the next step.
+                drop(crashsafe::create_private_dir(&Disk::REAL, &directory));
                 let secrets = py
                     .import("headwater._cluster.secure")?
                     .call_method1("Secrets", (directory.join(SECRETS_FOLDER), host))?;
@@ -125,7 +133,7 @@ impl Prepared {
         };
         let arguments =
             Arguments { listen: listen.map(str::to_owned), config: config.iter().cloned().collect() };
-        let settings = embedded_settings().into_iter().chain(config.iter().cloned());
+        let settings = settings_without_file().into_iter().chain(config.iter().cloned());
         let (mut settings, unknown) = BrokerConfig::from_properties(Some(directory.clone()), settings)
             .map_err(|error| error.into_py_err(py))?;
         if let Some(key) = unknown.first() {
@@ -161,6 +169,8 @@ impl Prepared {
                 "" => format!("localhost:{}", address.port()),
                 _ => Listener { port: address.port(), ..listener.clone() }.bind_address(),
             }),
+            port_opener: handle.port_opener(),
+            is_address_written: AtomicBool::new(false),
             handle: Mutex::new(Some(handle)),
             console: ConsoleServer::new(),
             memory,
@@ -171,7 +181,7 @@ impl Prepared {
             users: AtomicUsize::new(0),
             owner: OwnerProcess::current(),
         };
-        headwater_cli::write_address(&broker.directory, broker.bootstrap_servers.as_deref());
+        headwater_cli::write_address(&broker.directory, None);
         Broker::using(embedded::add(py, broker), self.data)
     }
 }
@@ -189,8 +199,14 @@ pub(crate) fn start_log() {
 }
 
 /// Starts a broker, unless this process already runs it.
-fn start(py: Python<'_>, mut prepared: Prepared) -> PyResult<Broker> {
+fn start(py: Python<'_>, mut prepared: Prepared, is_listen_omitted: bool) -> PyResult<Broker> {
     start_log();
+    // With `secure=True`, the setting is our own.
+    let has_listeners = prepared.secrets.is_none() && prepared.arguments.config.contains_key("listeners");
+    let on_demand = is_listen_omitted && !has_listeners;
+    if on_demand {
+        prepared.settings.listen_on_demand();
+    }
     for warning in prepared.settings.security_warnings() {
         tracing::warn!(target: "headwater_python::broker", "{warning}");
     }
@@ -205,6 +221,9 @@ fn start(py: Python<'_>, mut prepared: Prepared) -> PyResult<Broker> {
         }
     };
     broker.secrets = secrets;
+    if !on_demand {
+        broker.inner.address(py)?;
+    }
     Ok(broker)
 }
 
@@ -213,7 +232,7 @@ fn start(py: Python<'_>, mut prepared: Prepared) -> PyResult<Broker> {
 impl Broker {
     #[new]
     #[pyo3(signature = (
-        data=None, *extra, listen=Some(Listen(DEFAULT_LISTEN.to_owned())), config=None, secure=false, **unknown
+        data=None, *extra, listen=Some(Listen::OnDemand), config=None, secure=false, **unknown
     ))]
     fn new(
         data: Option<&Bound<'_, PyAny>>,
@@ -227,13 +246,17 @@ impl Broker {
         mistakes::check_arguments(py.get_type::<Self>().as_any(), 1, extra, unknown)?;
         mistakes::module(py)?.call_method1("check_directory", ("Broker", data.map(Bound::as_unbound)))?;
         let data = data.map(|data| data.extract::<PathBuf>()).transpose()?;
-        let listen = listen.as_ref().map(|Listen(address)| address.as_str());
-        start(py, Prepared::new(py, data, listen, Some(&merged(py, config, None)?), secure)?)
+        let address = listen.as_ref().map(|listen| match listen {
+            Listen::OnDemand => DEFAULT_LISTEN,
+            Listen::At(address) => address,
+        });
+        let prepared = Prepared::new(py, data, address, Some(&merged(py, config, None)?), secure)?;
+        start(py, prepared, matches!(listen, Some(Listen::OnDemand)))
     }
 
     #[getter]
-    fn bootstrap_servers(&self) -> Option<&str> {
-        self.inner.bootstrap_servers.as_deref()
+    pub(crate) fn bootstrap_servers(&self, py: Python<'_>) -> PyResult<Option<String>> {
+        Ok(self.inner.address(py)?.map(str::to_owned))
     }
 
     #[pyo3(signature = (user=None, password=None))]
@@ -249,8 +272,9 @@ impl Broker {
 
     #[getter]
     fn client_config_file(&self, py: Python<'_>) -> PyResult<Option<Py<PyAny>>> {
-        let write =
-            |secrets: &Py<PyAny>| secrets.call_method1(py, "client_config_file", (self.bootstrap_servers(),));
+        let write = |secrets: &Py<PyAny>| {
+            secrets.call_method1(py, "client_config_file", (self.bootstrap_servers(py)?,))
+        };
         self.secrets.as_ref().map(write).transpose()
     }
 
@@ -274,6 +298,8 @@ impl Broker {
         insecure: bool,
     ) -> PyResult<Bound<'py, PyAny>> {
         let handle = self.running(py)?;
+        // The HTTP server is a client of the port.
+        self.inner.address(py)?;
         self.inner.console.link(py, listen, insecure, |options| {
             Ok(wait(py, options.serve_node(&env()?, handle.config(), None))?.attach(&handle))
         })
@@ -334,14 +360,14 @@ impl Broker {
         Err(PyErr::from_value(error))
     }
 
-    fn __repr__(&self) -> String {
+    fn __repr__(&self, py: Python<'_>) -> PyResult<String> {
         let is_running = self.inner.handle.lock().is_some();
-        let state = match (&self.inner.bootstrap_servers, is_running) {
+        let state = match (self.inner.address(py)?, is_running) {
             (_, false) => "stopped".to_owned(),
             (Some(address), true) => format!("serving at {address}"),
             (None, true) => "serving this process only".to_owned(),
         };
-        format!("Broker({:?}, {state})", self.data)
+        Ok(format!("Broker({:?}, {state})", self.data))
     }
 }
 
@@ -481,7 +507,8 @@ impl IntoPyErr for StartError {
                         "call close() on the Broker that uses it".to_owned()
                     }
                     Some(connect) => format!("{connect}; or stop that process"),
-                    None => "stop that process".to_owned(),
+                    None => "pass the `bootstrap_servers` of its broker to the clients; or stop that process"
+                        .to_owned(),
                 };
                 ExceptionClass::Storage.error(
                     py,

@@ -3,7 +3,6 @@
 mod sentence;
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use clap::{Args, Subcommand};
 use headwater_client::Admin;
@@ -94,7 +93,7 @@ struct Add {
     #[arg(long = "prefixed")]
     prefix: bool,
     /// Apply only to clients with this IP address; may be repeated
-    #[arg(long, value_name = "IP", value_parser = host, default_value = "*", hide_default_value = true)]
+    #[arg(long, value_name = "IP", default_value = "*", hide_default_value = true)]
     host: Vec<String>,
     /// Print the added ACLs as JSON
     #[arg(long)]
@@ -103,18 +102,10 @@ struct Add {
     client: ClientFlags,
 }
 
-/// Rejects host names, which brokers would store but never match.
-fn host(text: &str) -> Result<String, &'static str> {
-    if text != "*" && text.parse::<IpAddr>().is_err() {
-        return Err("expected one IP address; ACLs cannot name hosts or networks");
-    }
-    Ok(text.to_owned())
-}
-
 impl Add {
     async fn run(&self, session: &Session, permission: Permission) -> Result<(), Failure> {
         let acls = sentence::acls(permission, &self.user, &self.words, self.prefix, &self.host)?;
-        let created = self.client.admin(session).await?.create_acls(&acls).await?;
+        let created = self.client.admin(session).await?.create_checked_acls(&acls).await?;
         let mut outcomes = Vec::new();
         for (acl, outcome) in created {
             if outcome.is_ok() {
@@ -123,12 +114,6 @@ impl Add {
             outcomes.push(outcome.map_err(Failure::from));
         }
         all_or_failure(outcomes)?;
-        if self.user.contains(':') && !self.user.starts_with("User:") {
-            let user = &self.user;
-            print_to_stderr(&format!(
-                "warning: Headwater only has principals of the type `User`; for a user with this name, write `User:{user}`"
-            ));
-        }
         if self.json { session.print(json(&acls)).await } else { Ok(()) }
     }
 }

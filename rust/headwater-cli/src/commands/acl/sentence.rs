@@ -131,19 +131,10 @@ pub(super) fn acls(
     if user.is_empty() || sentence.operations.is_empty() || resources.is_empty() {
         return Err(Failure::usage("expected a user, an operation and a resource").hint(EXAMPLE));
     }
-    if let Some((kind, name)) = user.split_once(':')
-        && kind != "User"
-        && kind.eq_ignore_ascii_case("User")
-    {
-        return Err(Failure::usage(format!("no client has the principal `{user}`"))
-            .hint(format!("write `{name}` or `User:{name}`")));
-    }
     let mut acls = Vec::new();
     for (resource_type, name) in resources {
         let is_prefix = is_prefix && resource_type != ResourceType::Cluster;
-        check_name(resource_type, name, is_prefix)?;
         for &operation in &sentence.operations {
-            check_operation(operation, resource_type)?;
             acls.extend(hosts.iter().map(|host| Acl {
                 principal: Acl::principal_of(user),
                 resource_type,
@@ -155,42 +146,8 @@ pub(super) fn acls(
             }));
         }
     }
+    acls.iter().try_for_each(Acl::check).map_err(Failure::usage)?;
     Ok(acls)
-}
-
-fn check_name(kind: ResourceType, name: &str, is_prefix: bool) -> Result<(), Failure> {
-    if name.ends_with('*') && (is_prefix || name != "*") {
-        let hint = "`*` alone means all; for names that start with `logs-`, write `logs- --prefixed`";
-        return Err(Failure::usage(format!("the `*` in `{name}` would not be a wildcard")).hint(hint));
-    }
-    // Allow `/`: topic ACLs also cover the schema subject of the same name, and the subjects of imported Protobuf
-    // files are paths.
-    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-/".contains(&byte);
-    if kind == ResourceType::Topic && name != "*" && !name.bytes().all(is_legal) {
-        let hint = "for several topics, write `topic flights topic airports`";
-        return Err(Failure::usage(format!("no topic can have the name `{name}`")).hint(hint));
-    }
-    Ok(())
-}
-
-fn check_operation(operation: AclOperation, kind: ResourceType) -> Result<(), Failure> {
-    use AclOperation::*;
-    let valid: &[AclOperation] = match kind {
-        ResourceType::Topic => &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],
-        ResourceType::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
-        ResourceType::Cluster => {
-            &[Create, Alter, Describe, DescribeConfigs, AlterConfigs, ClusterAction, IdempotentWrite]
-        }
-        ResourceType::TransactionalId => &[Write, Describe, TwoPhaseCommit],
-        ResourceType::User => &[CreateTokens, DescribeTokens],
-        ResourceType::DelegationToken | ResourceType::Unknown => &[Describe],
-    };
-    if operation == All || valid.contains(&operation) {
-        return Ok(());
-    }
-    let valid: Vec<String> = valid.iter().map(ToString::to_string).collect();
-    let hint = format!("its operations are {} and all", valid.join(", "));
-    Err(Failure::usage(format!("a {kind} has no operation `{operation}`")).hint(hint))
 }
 
 #[cfg(test)]

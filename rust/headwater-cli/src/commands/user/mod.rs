@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use headwater_client::admin::{
-    AclFilter, QuotaEntity, ScramChanges, ScramCredentials, ScramMechanism, ScramPassword,
+    AclFilter, QuotaEntity, ScramChanges, ScramCredentials, ScramMechanism, ScramPassword, check_user_name,
     parse_scram_mechanism,
 };
 use headwater_client::{Admin, ErrorCode};
@@ -110,10 +110,7 @@ struct Changed<'a> {
 
 impl SetPassword {
     async fn create(&self, session: &Session) -> Result<(), Failure> {
-        if self.user.starts_with("User:") || self.user == "*" {
-            let hint = "use the name to log in with, such as `alice`";
-            return Err(Failure::usage(format!("`{}` has a special meaning in ACLs", self.user)).hint(hint));
-        }
+        check_user_name(&self.user).map_err(Failure::usage)?;
         let admin = self.client.admin(session).await?;
         if !credentials(&admin, &self.user).await?.is_empty() {
             let hint = "`headwater user password` changes the password";

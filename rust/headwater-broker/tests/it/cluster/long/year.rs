@@ -1,6 +1,6 @@
 //! A year in which producers, transactions, groups, topics and schemas come and go. Nothing may grow with age.
 //!
-//! All retention and expiry times are the defaults. Running every timer of a year would take hours, so the machines are
+//! All retention and expiry times are Kafka's own. Running every timer of a year would take hours, so the machines are
 //! paused between the work of two days. Both clocks advance meanwhile, and each overdue timer then fires once.
 //! Sessions and transactions do not time out during a pause, so they get [`SHORT_TIMEOUT_MS`].
 
@@ -172,6 +172,7 @@ impl Clients {
         all_ok(self.admin().delete_topics(&[&format!("dlq.{temporary}")]).await);
         let names = [
             "share.auto.offset.reset",
+            "share.isolation.level",
             "headwater.retry.backoff.ms",
             "errors.deadletterqueue.topic.name",
             "errors.deadletterqueue.copy.record.enable",
