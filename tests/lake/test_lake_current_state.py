@@ -230,7 +230,7 @@ def test_a_key_finds_its_row_after_a_retype(directory: Lake, form: str, id: str)
     send_key(directory, form.format(id), 1)
     directory.export(current_state=True, key_format="json")
     send_key(directory, form.format('"text"'), 2)
-    with pytest.raises(CorruptRecordError, match="(?s)does not fit.*so export to a new table"):
+    with pytest.raises(CorruptRecordError, match=r"(?s)does not fit.*so export to a new table"):
         directory.export()
     with pytest.warns(RuntimeWarning, match="(?s)do not fit.*so export to a new table"):
         directory.export(bad_rows="column")

@@ -12,7 +12,6 @@ from unittest.mock import patch
 import fastavro
 import headwater
 import pandas as pd
-import polars as pl
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest

@@ -155,7 +155,7 @@ def test_retype_alone_stops_at_the_same_record(directory: Lake) -> None:
     directory.send([{"v": 404, "w": 1}])
     directory.export()
     directory.send([{"v": "timeout", "w": "x"}])
-    with pytest.raises(CorruptRecordError, match='"v string, w string, ..."'):
+    with pytest.raises(CorruptRecordError, match=r'"v string, w string, ..."'):
         directory.export(retype=True)
     with pytest.raises(CorruptRecordError, match="field `w`"):
         directory.export(retype=True, value_schema="v string, ...")

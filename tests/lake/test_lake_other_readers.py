@@ -124,5 +124,5 @@ def test_empty_text_is_refused_where_it_would_become_null(local: Lake) -> None:
         local.export(partition_by="city")
         assert local.column("city") == [""]
         return
-    with pytest.raises(MisuseError, match='(?s)empty text.*bad_rows="column"'):
+    with pytest.raises(MisuseError, match=r'(?s)empty text.*bad_rows="column"'):
         local.export(partition_by="city")

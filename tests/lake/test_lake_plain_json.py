@@ -31,7 +31,7 @@ MISFITS = {
     "scalar": ({"b": 1}, 5),
     "single": ([1], 1),
     "element": ([1], [2, "x"]),
-    "empty": (TIME, ""),
+    "blank": (TIME, " "),
     "local": (TIME, "2024-05-01T10:00"),
     "seconds": (TIME, 1714550400),
     "days": ("2024-05-01", 19844),

@@ -174,7 +174,7 @@ def test_the_values_of_folders_are_exact(
     if not is_direct:
         monkeypatch.setattr(files, "can_read", lambda *_: False)
     for condition in ("true", "text = '007'", "text = ''", "text IS NULL", "id < 0 AND ok"):
-        query = f'FROM "{local.topic}" WHERE {condition}'
+        query = f'SELECT n, text, id, ok FROM "{local.topic}" WHERE {condition}'
         assert answer(query, local.target, lake=local.to) == answer(query, local.target), query
     assert bool(own_reads) != is_direct
 

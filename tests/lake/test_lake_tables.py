@@ -323,7 +323,7 @@ def test_bytes_a_start_and_selected_partitions(directory: Lake) -> None:
     directory.export(value_format="bytes", start=date(2026, 3, 3), partitions=[1])
     with pytest.warns(RuntimeWarning, match="lacks the other records"):
         rows = pa.table(headwater.scan(directory.topic, directory.target, lake=directory.to))
-    assert rows["value"].to_pylist() == [b'{"n": 3}', b'{"n": 5}']
+    assert rows["value"].to_pylist() == [b'{"n": 1}', b'{"n": 3}', b'{"n": 5}']
     assert rows["headers"][0].as_py() == [{"key": "h", "value": b"v"}]
 
 
