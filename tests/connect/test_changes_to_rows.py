@@ -522,8 +522,9 @@ def test_keys_that_only_jobs_and_sinks_treat_as_one(pipeline: Pipeline, tmp_path
         assert len(readers.scan()) == len(readers.export()) == 2
     pipeline.send(({"id": 7}, None))
     for read in (Readers.scan, Readers.export):
-        with pytest.warns(RuntimeWarning, match="spells a key in several ways"):
+        with pytest.raises(headwater.errors.MisuseError, match="spells a key in several ways"):
             read(readers)
+    assert len(headwater.scan(readers.topic, readers.broker, current_state=True, key_format="string").to_arrow()) == 2
 
 
 def test_a_key_that_does_not_name_its_row_deletes_it_or_fails(pipeline: Pipeline, tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ import pytest
 from headwater import Broker, Producer, streams
 from headwater.errors import MisuseError
 from headwater.streams._runner import changelog
-from support.stream_jobs import EVENTS, create, events, read, read_current, send
+from support.stream_jobs import EVENTS, create, events, read_current, send
 from support.waiting import until
 
 

@@ -45,10 +45,15 @@ class EnvelopeCheck:
             )
 
     def _are_changes(self, values: pl.DataFrame) -> bool:
+        # An audit record can be opened like an event, but a scan recognizes it as an ordinary row.
+        return bool(self._have_operations(values, "debezium")) and self._have_operations(values, "auto") is not False
+
+    def _have_operations(self, values: pl.DataFrame, envelope: str) -> bool | None:
+        """Reads the values again with this envelope. Returns None if the decoder rejects it, or cannot decide."""
         partition, offset = values.select("@@partition", "@@offset").row(0)
         topic = self._source.topic
         decoding = self._source.decoding
-        options = {**decoding, "envelope": "debezium", "value_schema": f"{OPERATION} string"}
+        options = {**decoding, "envelope": envelope, "value_schema": f"{OPERATION} string"}
         schema = decoding["value_schema"]
         if isinstance(schema, tuple):
             options["value_schema"] = schema[0], options["value_schema"]
@@ -58,4 +63,4 @@ class EnvelopeCheck:
             consumer.seek((topic, partition), offset)
             events = consumer.poll_arrow(timeout=_READ_SECONDS, max_records=_RECORDS_READ, **options)
             return pl.DataFrame(events)[OPERATION].is_in(list("rcudt")).any()
-        return False
+        return None

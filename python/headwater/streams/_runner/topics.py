@@ -83,7 +83,7 @@ class Settings:
     def consumer(self, **more: Any) -> Consumer:
         """Returns a consumer of committed records."""
         # Keep fetches short, because a new assignment must wait for the current one.
-        own = {"max_partition_fetch_bytes": _FETCH_BYTES_MAX, "fetch_max_wait_ms": 100, "auto_offset_reset": "earliest"}
+        own = {"max_partition_fetch_bytes": _FETCH_BYTES_MAX, "fetch_max_wait_ms": 100}
         consumer = self.clients.consumer(**own | more)
         # Jobs read fields that most records lack, and `Sample` checks the user's fields.
         consumer._allow_absent_fields()
