@@ -141,6 +141,7 @@ paths:
         - {name: key_format, in: query, description: Decodes the keys., schema: {$ref: "#/components/schemas/Format"}}
         - {name: envelope, in: query, description: Reads the row inside each value., schema: {enum: [connect, debezium]}}
         - {name: value_schema, in: query, description: "Turns the fields of JSON values into columns: `infer`, or a schema like `id BIGINT, name STRING`.", schema: {type: string}}
+        - {name: exact_text, in: query, description: "Writes all text of CSV exactly. Otherwise, text that a spreadsheet would run as a formula begins with an apostrophe.", schema: {type: boolean, default: false}}
         - {name: encoding, in: query, description: "How CSV and JSON Lines show keys, values and headers. `utf8` fails at bytes that are not text.", schema: {enum: [utf8, base64], default: utf8}}
         - $ref: "#/components/parameters/bad_rows"
         - $ref: "#/components/parameters/isolation_level"
@@ -1022,7 +1023,7 @@ components:
     start:
       name: start
       in: query
-      description: "`earliest`, `latest`, an offset, `-5` for five before the end, offsets by partition like `0:17,1:4`, the `next` of a page, a time like `2026-07-01T12:00:00Z`, or `@MILLISECONDS`."
+      description: "`earliest`, `latest`, an offset, `-5` for five before the end, offsets by partition like `0:17,1:4`, the `next` of a page, a time like `2026-07-01T12:00:00Z`, or `@MILLISECONDS`. A time whose records have expired is an error."
       schema: {type: string}
     end: {name: end, in: query, description: "Like `start`, but exclusive.", schema: {type: string}}
     search: {name: search, in: query, description: "Only records that contain this text, in upper or lower case. Escapes in JSON are resolved first.", schema: {type: string, maxLength: 1000}}

@@ -240,8 +240,8 @@ def test_rows_that_retention_has_deleted(broker: Broker, caplog: pytest.LogCaptu
 @pytest.mark.parametrize("method", ["stream", "table"])
 def test_changes_without_their_envelope(broker: Broker, method: str, value_format: str) -> None:
     row = {"id": 1, "k": "a", "v": 1}
-    event = {"key": "1", "op": "u", "before": row, "after": row, "source": {"ts_ms": 0}}
-    send(broker, "one", pl.DataFrame([event]), key="key", value_format=value_format)
+    event = {"__key": "1", "op": "u", "before": row, "after": row, "source": {"ts_ms": 0}}
+    send(broker, "one", pl.DataFrame([event]), key="__key", value_format=value_format)
     job = streams.Job("job", broker)
     getattr(job, method)("one", ROW, key="id", value_format=value_format).key_by("k").agg(n=streams.count()).to("out")
     if method == "table":

@@ -111,7 +111,7 @@ def test_text_is_not_rounded_silently(
         headwater.export(topic, broker, tmp_path, value_schema=f"a {kind}", retype=True)
 
 
-@pytest.mark.parametrize(("first", "text"), [(1, "9"), (1, ""), (True, "true"), ([1], "[2]"), ({"b": 1}, '{"b": 2}')])
+@pytest.mark.parametrize(("first", "text"), [(1, "9"), (1, " "), (True, "true"), ([1], "[2]"), ({"b": 1}, '{"b": 2}')])
 def test_inferred_types_convert_no_text(broker: headwater.Broker, topic: str, first: Any, text: str) -> None:
     fill(broker, topic, [json.dumps({"a": first})])
     schema = headwater.infer_schema(topic, broker)

@@ -6,7 +6,7 @@ import sys
 from typing import Any
 from uuid import UUID
 
-from headwater._dataframes import variants
+from headwater._dataframes import dates, variants
 from headwater.errors import MisuseError
 
 
@@ -55,7 +55,7 @@ def _from_pandas(frame: Any) -> Any:
         if pa.types.is_dictionary(field.type) and isinstance(field.type.value_type, pa.BaseExtensionType):
             chunks = [chunk.dictionary.take(chunk.indices) for chunk in table[index].chunks]
             table = table.set_column(index, field.name, pa.chunked_array(chunks, field.type.value_type))
-    return table
+    return dates.restored(table, frame)
 
 
 def _without_masks(frame: Any) -> Any:
@@ -119,10 +119,11 @@ def to_pandas(table: Any) -> Any:
             # pyarrow would turn lists into NumPy arrays, which have no time zones and no views.
             exact[field.name] = pd.Series(column.to_pylist(), dtype=object)
     # The option keeps the integers inside structs and lists exact.
-    frame = table.drop_columns(list(exact)).to_pandas(integer_object_nulls=True)
+    frame = dates.as_timestamps(table.drop_columns(list(exact))).to_pandas(integer_object_nulls=True)
     for name, column in exact.items():
         frame.insert(table.column_names.index(name), name, column)
     variants.remember_types(frame, table.schema)
+    dates.remember(frame, table.schema)
     return frame
 
 

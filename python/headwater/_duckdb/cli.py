@@ -19,7 +19,7 @@ from headwater._display.notebook import note
 from headwater._duckdb.query import RESULT
 from headwater._duckdb.script import split_script, statements
 from headwater._duckdb.session import Session
-from headwater._headwater import sync_path
+from headwater._headwater import TableRows, escape_formulas, sync_path
 from headwater._process.commands import cluster_to_read, with_flags
 from headwater._process.platforms import END_OF_INPUT
 from headwater._sources.names import RAW
@@ -31,6 +31,7 @@ TOPIC_OPTIONS = [option.name for option in fields(ReadOptions) if option.metadat
 TABLE_ROWS_MAX = 100
 # The typical width of a column of a topic, with its border.
 COLUMN_WIDTH = 16
+CSV_PIECE_BYTES = 1 << 20
 HELP = f"""\
 SHOW TABLES;                             list the topics
 DESCRIBE orders;                         show the columns of a topic
@@ -49,6 +50,7 @@ def main(
     query: str | None = None,
     format: str | None = None,
     to: str | None = None,
+    exact_text: bool = False,
     data: str | None = None,
     backup: str | None = None,
     at: str | None = None,
@@ -72,7 +74,7 @@ def main(
     for name, value in topic_option:
         _set_topic_option(session, name, value)
     if has_prompt:
-        _prompt(session, format)
+        _prompt(session, format, exact_text)
         return 0
     script = statements(sys.stdin.read() if query is None else query)
     is_one_file = to or format == "parquet"
@@ -82,7 +84,7 @@ def main(
             if is_one_file and number < len(script):
                 continue
             if result is not None:
-                _write(session, result, format, to)
+                _write(session, result, format, exact_text, to)
             elif is_one_file:
                 raise MisuseError("the last statement has no result to write")
     except BrokenPipeError:
@@ -104,7 +106,7 @@ def _set_topic_option(session: Session, given: str, value: str) -> None:
     session.topic_options.setdefault(topic, {})[name] = value
 
 
-def _write(session: Session, result: Any, format: str, to: str | None = None) -> None:
+def _write(session: Session, result: Any, format: str, exact_text: bool, to: str | None = None) -> None:
     if format == "table":
         if result.columns == ["explain_key", "explain_value"]:
             print(*(printable(plan) for _, plan in result.fetchall()), sep="\n")
@@ -128,14 +130,20 @@ def _write(session: Session, result: Any, format: str, to: str | None = None) ->
     if path and not path.parent.is_dir():
         raise StorageError(f"cannot write the result: there is no directory {path.parent}")
     parent = path.parent if path and is_file else None
+    settings = f"FORMAT {format}"
+    if format == "parquet":
+        types = TableRows(result.limit(0)).columns.pandas_types().replace("'", "''")
+        settings += f", KV_METADATA {{pandas: '{types}'}}"
     with tempfile.TemporaryDirectory(prefix=".headwater-sql-", dir=parent) as folder:
         written = Path(folder, "rows")
         try:
-            session.connection.execute(f"COPY {RESULT} TO ? (FORMAT {format})", [str(written)])
+            session.connection.execute(f"COPY {RESULT} TO ? ({settings})", [str(written)])
         except session.engine.Error as error:
             raise StorageError(f"cannot write the result: {error}") from None
         except RuntimeError as error:
             raise error.__cause__ or error from None
+        if format == "csv" and not exact_text:
+            written = _without_formulas(written)
         if path and is_file:
             sync_path(written)
             written.replace(path)
@@ -152,7 +160,24 @@ def _write(session: Session, result: Any, format: str, to: str | None = None) ->
             output.flush()
 
 
-def _prompt(session: Session, format: str) -> None:
+def _without_formulas(csv: Path) -> Path:
+    """Writes a copy beside a CSV file, in which a spreadsheet runs no text."""
+    copy = csv.with_name("escaped")
+    try:
+        with csv.open("rb") as rows, copy.open("wb") as output:
+            while piece := bytearray(rows.read(CSV_PIECE_BYTES) + rows.readline()):
+                # A line break between quotes does not end a row.
+                quotes = piece.count(b'"')
+                while quotes % 2 and (line := rows.readline()):
+                    quotes += line.count(b'"')
+                    piece += line
+                output.write(escape_formulas(bytes(piece)))
+    except OSError as error:
+        raise StorageError(f"cannot write the result: {error}") from None
+    return copy
+
+
+def _prompt(session: Session, format: str, exact_text: bool) -> None:
     with contextlib.suppress(ImportError):
         # Gives `input` editing and a history.
         importlib.import_module("readline")
@@ -176,7 +201,7 @@ def _prompt(session: Session, format: str) -> None:
             for statement in complete:
                 result = session.run(statement)
                 if result is not None:
-                    _write(session, result, format)
+                    _write(session, result, format, exact_text)
         except EOFError:
             print(file=sys.stderr)
             return

@@ -14,7 +14,7 @@ from headwater._clients.read_options import ReadOptions, ScanOptions, accepts
 from headwater._clients.types import ClusterOrFiles, Offsets
 from headwater._dataframes import conversion
 from headwater._display import html, notebook, record_tables
-from headwater._headwater import InferredSchema, TableColumns, pinned
+from headwater._headwater import Broker, InferredSchema, TableColumns, pinned
 from headwater._process.extras import require
 from headwater._process.user_warnings import warn
 from headwater._sources.names import DECODED, TOMBSTONE, renamings
@@ -68,6 +68,7 @@ class Scan:
         [1, 2, 3]
 
         Integer columns with nulls have a nullable type such as `Int64`, because floats would change large numbers.
+        Dates are `datetime64`, and `send_arrow` writes these columns as dates again.
         A `variant` has Python objects, as in `pandas.read_json`. Other columns with maps or nested nanoseconds have a
         `pandas.ArrowDtype`, which keeps their meaning. As usual in pandas, NaN counts as a missing value.
 
@@ -215,8 +216,9 @@ def scan(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOptions]) ->
     `value`, beside the columns of the record without their `__`. Keys and such values are strings if all of them are
     text, and otherwise bytes.
 
-    The scan ends at the last committed record that exists when you first use it. `Topic`, `sql`, `infer_schema` and
-    `export` take the same options. For each of them, None means the default.
+    The scan ends at the last committed record that exists when you first use it. Except in a callback, it first waits
+    for the records that this process has produced to the topic outside of transactions, and raises `TimedOutError`
+    after 5 s. `Topic`, `sql`, `infer_schema` and `export` take the same options. For each, None means the default.
 
     Args:
         cluster: a `Broker`, the address of any Kafka-compatible cluster, the data directory of a stopped broker as a
@@ -323,7 +325,9 @@ def open_scan(topic: str, cluster: Any, options: ReadOptions) -> Scan:
     source = _open(topic, cluster, options)
     few_rows = replace(options, batch_size=record_tables.SHOWN_ROWS)
     preview = partial(open_topic, topic, cluster, few_rows) if isinstance(source, TopicSource) else None
-    return Scan(source, topic, repr(cluster), preview)
+    # The `repr` of a broker would open its port.
+    name = f"Broker({cluster.data!r})" if isinstance(cluster, Broker) else repr(cluster)
+    return Scan(source, topic, name, preview)
 
 
 def _warn_of_similar_names(fields: TableColumns) -> None:

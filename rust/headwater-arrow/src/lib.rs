@@ -29,6 +29,7 @@ mod tables;
 mod types;
 mod values;
 
+pub use exports::download::formulas::escape_formulas;
 pub use exports::download::{BytesAsText, Download, DownloadError, FileFormat};
 pub use formats::cell::Cell;
 pub use formats::changes;
@@ -46,6 +47,7 @@ pub use interrupt::{CancelFlag, Deadline, Interrupt, Interruption, Uninterrupted
 pub use pool::Pool;
 pub use scans::bound::{BoundError, OffsetBound, ScanBound};
 pub use scans::error::ScanError;
+pub use scans::expiry::Expiry;
 pub use scans::extent::{Extent, PartitionExtent, accept};
 pub use scans::host::{Host, Metadata};
 pub use scans::inference::{CachePolicy, InferenceScan};
@@ -60,7 +62,7 @@ pub use scans::table::Table;
 pub use send::import::{ImportedStream, import_array, one_batch};
 pub use send::json::json_texts;
 pub use sources::error::{FilePosition, PartitionError, SourceError};
-pub use sources::topic_state::Needs;
+pub use sources::topic_state::{Needs, Retention};
 pub use tables::BadRows;
 pub use tables::arguments::{PartArguments, TableArguments};
 pub use tables::decoder::{BatchLimits, Decoder, Filled};

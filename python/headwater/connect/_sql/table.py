@@ -88,6 +88,11 @@ def _texts(rows: Iterable[Row], name: str) -> list[str]:
     return [row.fields[name] for row in rows if type(row.fields.get(name)) is str]
 
 
+def _first_with_value(rows: Iterable[Row], name: str) -> Row | None:
+    """Returns the first row in which a field is neither null nor empty text."""
+    return next((row for row in rows if row.fields.get(name) not in (None, "")), None)
+
+
 def with_nulls(row: Row, misfits: Mapping[str, str]) -> Row:
     """Returns a bad row, which has the record instead of the values that do not fit."""
     reason = ", ".join(misfits.values())[:_REASON_CHARS_MAX]
@@ -155,6 +160,45 @@ class Table:
                     folded.add(database.fold(name))
         if added:
             self._add_columns(added)
+        self._retype_empty_columns(rows)
+        self._clear_empty_texts(rows)
+
+    def _retype_empty_columns(self, rows: Collection[Row]) -> None:
+        """Gives a column that has only had empty text the type of its first number, boolean or time."""
+
+        def has(name: str, comparison: str) -> bool:
+            query = f"select 1 from {self._name} where {quote(name)} {comparison} '' limit 1"
+            return bool(self._database.execute(query).fetchall())
+
+        for name in self.created:
+            if self.types[name].lower() != "text" or name in self._key:
+                continue
+            first = _first_with_value(rows, name)
+            if not first or first.types.get(name) or _type_of(first, name) in ("text", "bytea", "jsonb"):
+                continue
+            if has(name, "<>") or not has(name, "="):
+                continue
+            kind = self._database.column_type(self._inferred_type(name, "", rows) or "text", is_key=False)
+            if kind == "text":
+                continue
+            if isinstance(self._database, Postgres):
+                self._change_type(name, kind)
+            else:
+                # SQLite cannot change the type of a column, nor drop the only one.
+                old = quote("__empty")
+                for change in (f"rename {quote(name)} to {old}", f"add {quote(name)} {kind}", f"drop {old}"):
+                    self._database.execute(f"alter table {self._name} {change}")
+                self.types[name] = kind
+
+    def _clear_empty_texts(self, rows: Collection[Row]) -> None:
+        """Makes empty text null in the columns of numbers, booleans and times."""
+        rows = [row for row in rows if "" in row.fields.values()]
+        for name, kind in self.types.items():
+            is_typed = self._database.holds_numbers(kind) or kind.startswith(("boolean", "date", "time"))
+            if is_typed and name not in self._key:
+                for row in rows:
+                    if row.fields.get(name) == "":
+                        row.fields[name] = None
 
     def _add_columns(self, added: list[str]) -> None:
         database = self._database
@@ -179,9 +223,11 @@ class Table:
             self._database.for_rows(before, {name: self.types[name]}, [constant], after)
 
     def _inferred_type(self, name: str, value: object, rows: Collection[Row]) -> str | None:
+        if value == "" and name not in self._key and (first := _first_with_value(rows, name)):
+            value = value if isinstance(first.fields[name], bytes | dict | list) else first.fields[name]
         # Keys stay text, because two spellings of one time are different keys in the topic.
-        if isinstance(value, str) and name not in self._key:
-            kinds = {sql_type_of_text(text) for text in _texts(rows, name)}
+        if isinstance(value, str) and value and name not in self._key:
+            kinds = {sql_type_of_text(text) for text in _texts(rows, name) if text}
             return reduce(lambda one, other: wider_sql_type(one, other) or "text", kinds)
         return _INFERRED.get(type(value), "numeric")
 
@@ -216,7 +262,7 @@ class Table:
 
     def _change_type(self, name: str, kind: str) -> None:
         # A direct cast would keep only 15 digits of a `float8`.
-        old = f"{quote(name)}::text::{kind}"
+        old = f"nullif({quote(name)}::text, '')::{kind}"
         try:
             self._database.execute(f"alter table {self._name} alter {quote(name)} type {kind} using {old}")
         except Exception as error:

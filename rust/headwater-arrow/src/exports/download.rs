@@ -1,12 +1,17 @@
 //! A scan as one file that is produced piece by piece: an Arrow IPC stream, Parquet, CSV or JSON Lines.
 
+pub(crate) mod formulas;
+
+use std::borrow::Cow;
 use std::mem::take;
 use std::ops::Range;
 use std::sync::Arc;
 
 use arrow_array::builder::StringBuilder;
 use arrow_array::cast::AsArray;
-use arrow_array::{Array, ArrayRef, OffsetSizeTrait, RecordBatch, RecordBatchReader, StructArray};
+use arrow_array::{
+    Array, ArrayRef, OffsetSizeTrait, RecordBatch, RecordBatchReader, StringArray, StructArray,
+};
 use arrow_cast::base64::{BASE64_STANDARD, b64_encode};
 use arrow_cast::display::array_value_to_string;
 use arrow_cast::{CastOptions, cast_with_options};
@@ -17,6 +22,7 @@ use parquet::arrow::ArrowWriter;
 use parquet::basic::ZstdLevel;
 use parquet::errors::ParquetError;
 
+use self::formulas::{escape_formula, is_formula};
 use super::columns::TableColumns;
 use super::file::encodings;
 use super::footer::use_type_order;
@@ -51,7 +57,12 @@ pub enum FileFormat {
     /// Parquet with zstd.
     Parquet,
     /// CSV with a header. Lists, maps and structs are JSON.
-    Csv(BytesAsText),
+    Csv {
+        /// How it shows bytes.
+        bytes: BytesAsText,
+        /// Whether text stays unchanged even if a spreadsheet would run it.
+        exact_text: bool,
+    },
     /// One JSON object per line.
     JsonLines(BytesAsText),
 }
@@ -121,6 +132,7 @@ enum Writer {
     Parquet(Box<ArrowWriter<Vec<u8>>>, TableColumns, TableColumns),
     Csv {
         bytes: BytesAsText,
+        exact_text: bool,
         needs_header: bool,
     },
     JsonLines(BytesAsText),
@@ -143,6 +155,7 @@ impl Download {
         let mut warnings = extent.warnings();
         plan.extent = Some(Arc::new(extent));
         plan.projection = match known {
+            Some(projection) if table.columns.is_none() => projection.rejecting_tombstones(),
             Some(projection) => projection,
             None => {
                 let mut inferred = Inferred::default();
@@ -172,10 +185,11 @@ impl Download {
                 }
                 let columns = parquet_columns(&schema);
                 let stored = columns.distinct(&Fields::empty(), &[]);
-                let writer = ArrowWriter::try_new(Vec::new(), stored.0.clone(), Some(properties.build()))?;
+                let footer = stored.with_pandas_types().0;
+                let writer = ArrowWriter::try_new(Vec::new(), footer, Some(properties.build()))?;
                 Writer::Parquet(Box::new(writer), columns, stored)
             }
-            FileFormat::Csv(bytes) => Writer::Csv { bytes, needs_header: true },
+            FileFormat::Csv { bytes, exact_text } => Writer::Csv { bytes, exact_text, needs_header: true },
             FileFormat::JsonLines(bytes) => Writer::JsonLines(bytes),
         };
         Ok(Self { scan, writer: Some(writer), unwritten: Vec::new(), bytes_max, warnings })
@@ -257,15 +271,25 @@ impl Writer {
                 }
                 piece = take(writer.inner_mut());
             }
-            Self::Csv { bytes, needs_header } => {
-                let batch = as_text(batch, *bytes, csv_column)?;
+            Self::Csv { bytes, exact_text, needs_header } => {
+                let batch = as_text(batch, *bytes)?;
+                let columns =
+                    batch.schema_ref().fields().iter().zip(batch.columns()).map(|(field, column)| {
+                        let (name, column) = if *exact_text {
+                            (Cow::from(field.name()), column.clone())
+                        } else {
+                            (escape_formula(field.name()), without_formulas(column))
+                        };
+                        Ok((name, csv_column(column)?))
+                    });
+                let batch = RecordBatch::try_from_iter(columns.collect::<Result<Vec<_>, ArrowError>>()?)?;
                 arrow_csv::WriterBuilder::new()
                     .with_header(take(needs_header))
                     .build(&mut piece)
                     .write(&batch)?;
             }
             Self::JsonLines(bytes) => {
-                for_each_json(Arc::new(StructArray::from(as_text(batch, *bytes, Ok)?)), |row| {
+                for_each_json(Arc::new(StructArray::from(as_text(batch, *bytes)?)), |row| {
                     piece.extend_from_slice(row.unwrap_or_default());
                     piece.push(b'\n');
                 })?;
@@ -289,14 +313,11 @@ fn parquet_columns(schema: &Schema) -> TableColumns {
     TableColumns::new(Vec::from_iter(fields))
 }
 
-/// Casts the columns to the types that text formats write, and then applies `finish` to each.
-fn as_text(
-    batch: &RecordBatch,
-    bytes: BytesAsText,
-    finish: fn(ArrayRef) -> Result<ArrayRef, ArrowError>,
-) -> Result<RecordBatch, DownloadError> {
+/// Casts the columns to the types that text formats write.
+fn as_text(batch: &RecordBatch, bytes: BytesAsText) -> Result<RecordBatch, DownloadError> {
     let text_type = |data_type| match data_type {
         DataType::Binary if bytes == BytesAsText::Utf8 => DataType::Utf8,
+        DataType::LargeUtf8 | DataType::Utf8View => DataType::Utf8,
         // arrow-csv needs a database of time zones for names, even for `UTC`.
         DataType::Timestamp(unit, Some(_)) => DataType::Timestamp(unit, Some("+00:00".into())),
         other => other,
@@ -306,9 +327,18 @@ fn as_text(
     for (field, column) in batch.schema_ref().fields().iter().zip(batch.columns()) {
         let cast = cast_with_options(column, &map_types(field.data_type(), &text_type), &strict);
         let cast = cast.map_err(|_| DownloadError::NotText(field.name().clone()))?;
-        columns.push((field.name(), finish(cast)?));
+        columns.push((field.name(), cast));
     }
     Ok(RecordBatch::try_from_iter(columns)?)
+}
+
+fn without_formulas(column: &ArrayRef) -> ArrayRef {
+    match column.as_string_opt::<i32>() {
+        Some(texts) if texts.iter().flatten().any(is_formula) => {
+            Arc::new(texts.iter().map(|text| text.map(escape_formula)).collect::<StringArray>())
+        }
+        _ => column.clone(),
+    }
 }
 
 fn csv_column(column: ArrayRef) -> Result<ArrayRef, ArrowError> {

@@ -23,6 +23,20 @@ const MARKERS: [&str; 2] = [OPERATION, DELETED];
 pub(crate) const ADDED_FIELDS: [&str; 2] = [OPERATION, TIME];
 const EVENT_FIELDS: [&str; 4] = ["op", "before", "after", "source"];
 const ALL_FIELDS: [&str; 7] = ["op", "before", "after", "source", OPERATION, DELETED, TIME];
+/// The fields of the envelope in all connectors. Only that for MongoDB has the last three.
+const ENVELOPE_FIELDS: [&str; 11] = [
+    "before",
+    "after",
+    "source",
+    "op",
+    "ts_ms",
+    "ts_us",
+    "ts_ns",
+    "transaction",
+    "updateDescription",
+    "patch",
+    "filter",
+];
 pub(super) const TRUNCATE: &str = "t";
 pub(super) const NO_EVENT: &str = "not a Debezium change event: expected `op`, and a row in `before` or `after`, or a row with `__op` or `__deleted`";
 
@@ -99,13 +113,26 @@ fn is_other_deletion<'a>(field: impl Fn(&str) -> Field<'a>) -> bool {
         && ROW_KEYS.iter().any(|name| matches!(field(name), Field::Object | Field::Null))
 }
 
-/// Returns the format of change events that have these fields. `has` takes a name, or a path such as `a.b`.
-fn change_format(has: &dyn Fn(&str) -> bool) -> Option<&'static str> {
-    OTHER_FORMATS.iter().find(|(_, fields)| fields.iter().all(|path| has(path))).map(|(name, _)| *name)
+fn is_in_envelope(name: &[u8]) -> bool {
+    ENVELOPE_FIELDS.iter().any(|known| known.as_bytes() == name)
 }
 
-/// The number of fields of a value or a schema, and whether it has one with a given path.
-type AllFields<'a> = (usize, &'a dyn Fn(&str) -> bool);
+/// All fields of a value or a schema.
+struct AllFields<'a> {
+    count: usize,
+    /// Whether it has only [`ENVELOPE_FIELDS`]. Flattening would lose any other field.
+    fit_envelope: bool,
+    /// Takes a name, or a path such as `a.b`.
+    has: &'a dyn Fn(&str) -> bool,
+}
+
+impl AllFields<'_> {
+    /// Returns the format of change events that have these fields.
+    fn change_format(&self) -> Option<&'static str> {
+        let mut formats = OTHER_FORMATS.iter().filter(|(name, _)| self.fit_envelope || *name != "Debezium");
+        formats.find(|(_, fields)| fields.iter().all(|path| (self.has)(path))).map(|(name, _)| *name)
+    }
+}
 
 /// How clearly a value is a change event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,7 +145,8 @@ pub(super) enum Evidence {
     Other(&'static str),
     /// It is a row with one of the [`MARKERS`].
     Flat,
-    /// It has an operation and a row, as an application's own audit log may have.
+    /// It has an operation and a row, as an application's own audit log may have. Or it comes from a connector, but has
+    /// fields that were added to the envelope.
     Partial,
     /// It also has a source, and the operation is one of Debezium's.
     Complete,
@@ -216,7 +244,9 @@ impl Evidence {
             Some((outer, inner)) => field(outer).and_then(|object| members(object, [inner])?.0[0]).is_some(),
             None => field(path).is_some(),
         };
-        let known = Evidence::of(ALL_FIELDS.map(field).map(Field::of_json), None, (fields.len(), &has));
+        let fit_envelope = fields.iter().all(|(name, _)| name.is_some_and(is_in_envelope));
+        let all = AllFields { count: fields.len(), fit_envelope, has: &has };
+        let known = Evidence::of(ALL_FIELDS.map(field).map(Field::of_json), None, &all);
         Some(known.or_other(|name| Field::of_json(field(name))))
     }
 
@@ -228,7 +258,11 @@ impl Evidence {
             None => fields.0.contains_key(path),
         };
         let field = |name: &str| Field::of_shape(fields.0.get(name));
-        Evidence::of(ALL_FIELDS.map(field), record_type, (fields.0.len(), &has)).or_other(field)
+        // The user's chosen fields may be those of the row.
+        let fit_envelope =
+            fields.0.iter().all(|(name, shape)| is_in_envelope(name.as_bytes()) || shape.has_chosen());
+        let all = AllFields { count: fields.0.len(), fit_envelope, has: &has };
+        Evidence::of(ALL_FIELDS.map(field), record_type, &all).or_other(field)
     }
 
     /// If there is no other evidence, checks whether this is a deletion in an unknown format.
@@ -236,19 +270,26 @@ impl Evidence {
         if self == Evidence::None && is_other_deletion(field) { Evidence::Suspected } else { self }
     }
 
-    fn of(fields: [Field<'_>; 7], record_type: Option<&str>, (count, has): AllFields<'_>) -> Evidence {
+    fn of(fields: [Field<'_>; 7], record_type: Option<&str>, all: &AllFields<'_>) -> Evidence {
         let [operation, before, after, source, flat_operation, deleted, _] = fields;
-        let is_flat =
-            flat_operation.is_operation() || matches!(deleted, Field::Other(None | Some("true" | "false")));
-        match Evidence::of_envelope([operation, before, after, source], record_type) {
-            Evidence::None | Evidence::Partial if is_flat => Evidence::Flat,
+        if is_flat([flat_operation, deleted]) {
+            return Evidence::Flat;
+        }
+        let envelope = match Evidence::of_envelope([operation, before, after, source], record_type) {
+            evidence if all.fit_envelope => evidence,
+            evidence if evidence.is_event() && (all.has)("source.connector") => Evidence::Partial,
+            _ => Evidence::None,
+        };
+        match envelope {
             Evidence::None if matches!(flat_operation, Field::Other(_)) => {
                 Evidence::Other("an unknown format")
             }
-            Evidence::None if after == Field::Object && count == 1 + usize::from(before != Field::Absent) => {
+            Evidence::None
+                if after == Field::Object && all.count == 1 + usize::from(before != Field::Absent) =>
+            {
                 Evidence::Other("CockroachDB")
             }
-            Evidence::None => change_format(has).map_or(Evidence::None, Evidence::Other),
+            Evidence::None => all.change_format().map_or(Evidence::None, Evidence::Other),
             evidence => evidence,
         }
     }
@@ -290,6 +331,11 @@ fn uses_before([operation, before, after]: [Field<'_>; 3], is_strict: bool) -> R
         }
         _ => Err(NO_EVENT.to_owned()),
     }
+}
+
+/// Returns whether these [`MARKERS`] are those of an event that is already flat.
+fn is_flat([operation, deleted]: [Field<'_>; 2]) -> bool {
+    operation.is_operation() || matches!(deleted, Field::Other(None | Some("true" | "false")))
 }
 
 /// Returns the operation of an event that is already flat. Without `__op`, an insert looks like an update.
@@ -395,8 +441,9 @@ pub(super) fn flat_datum<'a>(
 pub(super) fn flat_json(event: &[u8], is_strict: bool, is_for_sink: bool) -> Result<Vec<u8>, String> {
     let (all, _) = members(event, ALL_FIELDS).ok_or(NO_EVENT)?;
     let [operation, before, after, source, own_operation, deleted, time] = all;
-    if Evidence::of(all.map(Field::of_json), None, (0, &|_| false)) == Evidence::Flat {
-        let operation = format!("\"{}\"", flat_operation([own_operation, deleted].map(Field::of_json))?);
+    let markers = [own_operation, deleted].map(Field::of_json);
+    if is_flat(markers) {
+        let operation = format!("\"{}\"", flat_operation(markers)?);
         return Ok(json_event(&json_row(event, is_for_sink).ok_or(NO_EVENT)?, operation.as_bytes(), time));
     }
     if after.or(before).or(source).is_none() && Field::of_json(operation) != Field::Other(Some(TRUNCATE)) {

@@ -409,7 +409,9 @@ impl Reader {
             Ok((_, writer)) => writer.map(|writer| writer.evidence),
             Err(_) => None,
         };
-        evidence.is_some_and(|evidence| !matches!(evidence, Evidence::None | Evidence::Flat))
+        evidence.is_some_and(|evidence| {
+            !matches!(evidence, Evidence::None | Evidence::Suspected | Evidence::Flat)
+        })
     }
 
     /// Like [`Reader::read`], but `decoder` decodes the bytes of a record that has a schema.

@@ -79,7 +79,7 @@ pub enum Ambiguity {
     Unresolved(Framing),
     /// Some values have the format with this description, and others cannot be decoded.
     MixedFormats(&'static str),
-    /// Values have only some fields of a change event.
+    /// Values lack fields of a change event, or have further ones.
     PartialEvents,
     /// Only some values are change events.
     MixedEvents,
@@ -127,7 +127,7 @@ impl Ambiguity {
                     .mentions("bad_rows", Some("column"))
                     .mentions("value_format", Some("bytes"))
             }
-            Ambiguity::PartialEvents => maybe_events("its values have only some of their fields"),
+            Ambiguity::PartialEvents => maybe_events("its values lack some of their fields, or have others"),
             Ambiguity::MixedEvents => maybe_events("only some of its values are events"),
         }
     }

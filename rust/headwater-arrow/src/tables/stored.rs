@@ -107,6 +107,7 @@ fn write_type(shape: &Shape) -> Value {
         Shape::Null => json!({"type": "null"}),
         Shape::Boolean => json!({"type": "boolean"}),
         Shape::Text => json!({"type": "text"}),
+        Shape::EmptyText => json!({"type": "text", "is_empty": true}),
         Shape::NotFinite => json!({"type": "not_finite"}),
         Shape::Mixed => json!({"type": "mixed"}),
         Shape::Json => json!({"type": "variant"}),
@@ -153,6 +154,7 @@ fn read_type(stored: &Value) -> Option<Shape> {
     Some(match stored.get("type")?.as_str()? {
         "null" => Shape::Null,
         "boolean" => Shape::Boolean,
+        "text" if stored["is_empty"] == true => Shape::EmptyText,
         "text" => Shape::Text,
         "not_finite" => Shape::NotFinite,
         "mixed" => Shape::Mixed,
@@ -271,6 +273,7 @@ mod tests {
                 Shape::Null,
                 Shape::Boolean,
                 Shape::Text,
+                Shape::EmptyText,
                 Shape::NotFinite,
                 Shape::Mixed,
                 Shape::Json

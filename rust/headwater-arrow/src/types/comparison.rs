@@ -275,6 +275,10 @@ impl Shape {
             return Ok(None);
         }
         result.is_new = true;
+        // Text may look like a time by chance, and a column of strings keeps it as it is.
+        if matches!((self, &merged), (Shape::EmptyText, Shape::Time(_))) {
+            return Ok(None);
+        }
         let known = self.data_type(&DataType::Null);
         // As in an exported table, text holds a later number or boolean, so that a running reader continues.
         if merged == Shape::Mixed && known == DataType::Utf8 && result.new_fields.is_some() {

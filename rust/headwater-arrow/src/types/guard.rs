@@ -32,6 +32,7 @@ impl Guard {
         let mut fields = FieldShapes::clone(&self.fields);
         fields.visit(&|shape| match shape {
             Shape::Number(numbers) => *numbers = numbers.of_same_type(),
+            Shape::EmptyText => *shape = Shape::Text,
             Shape::Undeclared(objects) => objects.keys_max = usize::MAX,
             Shape::Chosen(chosen) => chosen.is_seen = true,
             _ => {}

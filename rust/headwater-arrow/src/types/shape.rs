@@ -6,6 +6,7 @@
 //! | `true`, `false` | `boolean` |
 //! | dates and timestamps of ISO 8601 | `date`, `timestamp` or `timestamp_ntz`, see [`Times`] |
 //! | other strings | `string` |
+//! | `""` among numbers, booleans or times | their type, in which it is null |
 //! | arrays, objects | `array`, `struct` with inferred element and field types |
 //! | objects whose keys are data, or only `{}` | `map`, see [`super::maps`] |
 //! | objects or arrays among other values | `variant` |
@@ -46,6 +47,8 @@ pub(crate) enum Shape {
     Number(Numbers),
     Time(Times),
     Text,
+    /// `""`: either a missing number, boolean or time, or just a string.
+    EmptyText,
     /// `"NaN"` or the like: either a non-finite number in standard JSON, or just a string.
     NotFinite,
     /// Values that have no common type, but no objects or arrays.
@@ -246,6 +249,7 @@ impl Shape {
                 let is_in_range = || float(&value, |double| double).is_some();
                 Shape::Number(Numbers::of(word).filter(|number| !number.are_rounded() || is_in_range())?)
             }
+            Value::Text(text) if text.plain() == Some(b"") => Shape::EmptyText,
             Value::Text(text) if text.plain().and_then(not_finite).is_some() => Shape::NotFinite,
             Value::Text(text) => Times::of(text.resolve().ok()?.as_bytes()).map_or(Shape::Text, Shape::Time),
             Value::Nested(_) => Shape::Json,
@@ -257,6 +261,7 @@ impl Shape {
             (Shape::Chosen(chosen), _) => Shape::Chosen(Chosen { is_seen: true, ..chosen }),
             (Shape::Null, shape) | (shape, Shape::Null) => shape,
             (known, other) if known.rejects(&other) => known,
+            (Shape::EmptyText, shape) | (shape, Shape::EmptyText) if !shape.is_nested() => shape,
             (Shape::Boolean, Shape::Boolean) => Shape::Boolean,
             (Shape::NotFinite, Shape::NotFinite) => Shape::NotFinite,
             (Shape::Number(one), Shape::Number(other)) => Shape::Number(one.and(other)),

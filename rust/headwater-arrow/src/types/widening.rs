@@ -202,8 +202,11 @@ impl Merger<'_> {
                 *known = std::mem::replace(known, Shape::Null).merge(new);
             }
             (known, new) if known.is_json() || new == Shape::Null => {}
-            // Every type that these values can lead to also holds the stored nulls and `{}`.
-            (known, new) if published.is_empty() && !(self.table.is_full && may_add_fields(known, &new)) => {
+            // Every type that these values can lead to also holds the stored nulls, `{}` and `""`.
+            (known, new)
+                if (published.is_empty() || *published == Shape::EmptyText)
+                    && !(self.table.is_full && may_add_fields(known, &new)) =>
+            {
                 *known = std::mem::replace(known, Shape::Null).merge(new);
             }
             (Shape::List(known), Shape::List(new)) | (Shape::Map(known), Shape::Map(new)) => {

@@ -106,7 +106,7 @@ fn times_get_the_most_exact_type_that_holds_them() {
         (&[nanos, first], "timestamp"),
         (&[zoned, local], "string"),
         (&[zoned, day], "string"),
-        (&[day, ""], "string"),
+        (&[day, " "], "string"),
         (&[day, "NaN"], "string"),
     ];
     for (texts, expected) in cases {
@@ -117,6 +117,26 @@ fn times_get_the_most_exact_type_that_holds_them() {
     let others = ["2023-02-29", "0000-01-01", "2024-5-1", "20240501", "2024-05-01Z", "9999-12-31T23:00-02"];
     for text in times.map(|time| format!("{day}T{time}")).into_iter().chain(others.map(str::to_owned)) {
         assert_eq!(type_of([json!(text)]), "string", "{text}");
+    }
+}
+
+#[test]
+fn the_order_of_empty_text_and_other_values_changes_no_type() {
+    let cases = [
+        (["\"\"", "9", "0.5"], "a double"),
+        (["\"\"", "9", "\"NaN\""], "a double"),
+        (["\"\"", "true", "null"], "a boolean"),
+        (["\"\"", "\"2024-05-01\"", "\"\""], "a date"),
+        (["\"\"", "9", "\"x\""], "a string"),
+        (["\"\"", "null", "\"\""], "a string"),
+        (["\"\"", "9", "[1]"], "a variant"),
+        (["[\"\"]", "[9]", "[]"], "a array<long>"),
+    ];
+    for (cells, expected) in cases {
+        for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+            let texts = order.map(|at| Some(format!(r#"{{"a":{}}}"#, cells[at]).into_bytes()));
+            assert_eq!(infer(&texts, 3).unwrap().schema(Coverage::All).to_string(), expected, "{order:?}");
+        }
     }
 }
 

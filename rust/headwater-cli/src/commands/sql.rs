@@ -38,6 +38,9 @@ pub(crate) struct Sql {
     /// Write the result of the last statement to this file, replacing it
     #[arg(short = 'o', long, value_name = "FILE", help_heading = "Output")]
     to: Option<PathBuf>,
+    /// Write all text of CSV exactly [default: `'` before text that a spreadsheet would run, such as `=1+1`]
+    #[arg(long, help_heading = "Output")]
+    exact_text: bool,
     /// An exported table, or a folder of them, with the history of topics; may be repeated
     #[arg(long, value_name = "DIR", help_heading = "Records to read")]
     lake: Vec<String>,

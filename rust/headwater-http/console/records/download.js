@@ -8,6 +8,7 @@ import { html, useState } from "../view.js";
 
 const FORMATS = { parquet: "Parquet", csv: "CSV", jsonl: "JSON Lines", arrow: "Arrow stream" };
 const ENCODINGS = { utf8: "Text", base64: "Base64, for binary data" };
+const EXACT_TEXT = { false: "Begin with an apostrophe, for spreadsheets", true: "Exact text" };
 
 function DownloadForm({ topic, selection, close }) {
   const { partitions, start, isolation_level, search, filter, key_format, value_format = "auto" } = selection;
@@ -31,6 +32,7 @@ function DownloadForm({ topic, selection, close }) {
         <${Select} label="Format" options=${FORMATS} onChange=${(event) => setFormat(event.target.value)} />
         <${Select} label="Values" name="value_format" options=${values} />
         ${["csv", "jsonl"].includes(format) && html`<${Select} label="Bytes" name="encoding" options=${ENCODINGS} />`}
+        ${format === "csv" && html`<${Select} label="Formulas" name="exact_text" options=${EXACT_TEXT} />`}
       </div>
       ${warning && html`<${Notice} tone="warn" title="The download has started with a warning"><p>${warning}</p><//>`}
     <//>`;

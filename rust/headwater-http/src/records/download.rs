@@ -46,6 +46,7 @@ pub(crate) struct Parameters {
     envelope: Option<String>,
     bad_rows: Option<BadRows>,
     encoding: BytesAsText,
+    exact_text: bool,
     isolation_level: IsolationLevel,
 }
 
@@ -93,7 +94,10 @@ pub(crate) async fn download(
     let (format, media_type) = match extension.as_str() {
         "arrow" => (FileFormat::Arrow, "application/vnd.apache.arrow.stream"),
         "parquet" => (FileFormat::Parquet, "application/vnd.apache.parquet"),
-        "csv" => (FileFormat::Csv(parameters.encoding), "text/csv; charset=utf-8"),
+        "csv" => (
+            FileFormat::Csv { bytes: parameters.encoding, exact_text: parameters.exact_text },
+            "text/csv; charset=utf-8",
+        ),
         "jsonl" => (FileFormat::JsonLines(parameters.encoding), "application/jsonl; charset=utf-8"),
         _ => {
             return Err(Error::invalid(format!("unknown format `{extension}`"))

@@ -32,6 +32,7 @@ enum Form {
     /// With the precision and the scale of the column.
     Decimal(Option<Numbers>, (u8, i8)),
     Text,
+    EmptyText,
     /// A string, or a number or a boolean that becomes text.
     Mixed,
     /// With the unit and the zone of a timestamp column.
@@ -87,6 +88,7 @@ impl Form {
             (None | Some(Utf8 | LargeUtf8 | Utf8View), Some(Shape::Text | Shape::Declared(Scalar::Text))) => {
                 Form::Text
             }
+            (None | Some(Utf8 | LargeUtf8 | Utf8View), Some(Shape::EmptyText)) => Form::EmptyText,
             (None | Some(Utf8 | LargeUtf8 | Utf8View), None | Some(Shape::Mixed)) => Form::Mixed,
             (None | Some(Date32), None | Some(Shape::Time(_))) => Form::Time(times, None),
             (Some(Timestamp(unit, zone)), None | Some(Shape::Time(_))) => Zone::parse(zone.as_deref())
@@ -110,6 +112,10 @@ impl Form {
 
     fn is_nested(&self) -> bool {
         matches!(self, Form::Object(_) | Form::List(_) | Form::Map(_))
+    }
+
+    fn reads_empty_text_as_null(&self) -> bool {
+        matches!(self, Form::Number(_) | Form::Decimal(..) | Form::Time(..) | Form::Boolean)
     }
 }
 
@@ -140,6 +146,7 @@ impl Expected {
             Form::Number(numbers) => number(record, at, *numbers, content),
             Form::Decimal(numbers, column) => decimal(record, at, *numbers, *column, content),
             Form::Text => string(text, at, content),
+            Form::EmptyText if text.get(at..at + 2) == Some(b"\"\"") => string(text, at, content),
             Form::Mixed if text.get(at) == Some(&b'"') => string(text, at, content),
             Form::Mixed => word_as_text(text, at, content),
             Form::Time(times, timestamps) => time(record, at, *times, timestamps.as_ref(), content),
@@ -172,6 +179,7 @@ impl Expected {
         let null_length = match eight_bytes(text, at).to_le_bytes() {
             [b'n', b'u', b'l', b'l', ..] => Some("null".len()),
             [b'N', b'a', b'N', ..] => Some("NaN".len()),
+            [b'"', b'"', ..] if self.form.reads_empty_text_as_null() => Some(2),
             _ => None,
         };
         if let Some(length) = null_length
