@@ -135,7 +135,7 @@ def test_a_rejected_record_fails_the_process(
     ],
 )
 def test_a_loss_changes_only_the_exit_status(
-    client: str, code: str, status: int, broker: headwater.Broker, topic: str, tmp_path: Path
+    *, client: str, code: str, status: int, broker: headwater.Broker, topic: str, tmp_path: Path
 ) -> None:
     headwater.Admin(broker).alter_topic_config(topic, {"max.message.bytes": 1_000})
     code = f"file = open({str(tmp_path / 'file')!r}, 'w'); file.write('buffered'); {code}"
