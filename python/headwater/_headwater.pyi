@@ -79,8 +79,14 @@ __all__ = [
     "connection_settings",
     "consumer_settings",
     "deliver_at_exit",
+    "exit_status",
+    "forget_losses",
+    "never_wait_for_own_records",
+    "report_loss",
+    "wait_for_own_records",
     "deliver_on_sigterm",
     "duration_seconds",
+    "escape_formulas",
     "exchange_paths",
     "first_rows",
     "forget_inferences",
@@ -161,9 +167,11 @@ class Broker:
         data: data directory; None creates a temporary one that is removed when the broker stops. If the process is
             killed, the next broker with a temporary directory removes it, unless you renamed it or passed its path
             to a `Broker`. Your own files in the directory stay as they are. A new directory keeps its records until
-            you set a retention, such as `retention.ms` of a topic or `log.retention.hours` in `config`.
+            you set a retention, such as `retention.ms` of a topic or `log.retention.hours` in `config`. Only your
+            user can enter a directory that the broker has created.
         listen: address for other processes, or a port of localhost. A host name means all its addresses, and port 0
-            picks a free port. None opens no port, so only clients in this process can connect.
+            picks a free port. None opens no port, so only clients in this process can connect. By default, a free
+            port of 127.0.0.1 opens when you first use or show the address, as with `bootstrap_servers` or `console`.
         config: settings by their Kafka names, such as `{"num.partitions": 3}`. `listeners` replaces `listen`.
         secure: require TLS and a password at the address, and enforce ACLs. A certificate authority and the
             administrator `admin` are created in the folder `.headwater-security` of the data directory; see
@@ -190,13 +198,13 @@ class Broker:
         cls,
         data: str | PathLike[str] | None = None,
         *,
-        listen: str | int | None = "127.0.0.1:0",
+        listen: str | int | None = ...,
         config: Mapping[str, Any] | None = None,
         secure: bool = False,
     ) -> Self: ...
     @property
     def bootstrap_servers(self) -> str | None:
-        """The address for other processes; None if no port is open."""
+        """The address for other processes, whose port is open from now on; None with `listen=None`."""
     def client_settings(self, user: str | None = None, password: str | None = None) -> dict[str, Any]:
         """Returns the keyword arguments with which a client logs in at `bootstrap_servers`, by default as `admin`.
 
@@ -279,7 +287,24 @@ def write_client_file(directory: str | PathLike[str], servers: str) -> PathLike[
     """Writes the administrator's `client.properties`, and returns its path. See `_cluster.secure`."""
 
 def deliver_at_exit() -> None:
-    """Waits up to 5 s for the records of open producers, and warns of lost ones. See `_clients.at_exit`."""
+    """Waits up to 5 s for the records of open producers, and reports lost ones. See `_clients.at_exit`."""
+
+def report_loss(message: str) -> None:
+    """Warns of lost records where no exception can be raised, and makes the exit status of this process fail."""
+
+def forget_losses() -> None:
+    """Lets the losses so far leave the exit status alone."""
+
+def exit_status(status: int) -> int:
+    """Returns the status for a process that is about to exit with `status`: 1 instead of 0 after a loss."""
+
+def wait_for_own_records(
+    topics: Sequence[str], cluster: object, config: Mapping[str, Any] | None, exclude: Sequence[str] = ...
+) -> None:
+    """Waits up to 5 s for the records that this process has produced to the topics with these names or patterns."""
+
+def never_wait_for_own_records() -> None:
+    """Keeps the reads of this thread from waiting for the records that this process has produced."""
 
 def deliver_on_sigterm() -> None:
     """Makes SIGTERM deliver records before it ends this process, unless it has a handler. See `_clients.at_exit`."""
@@ -308,8 +333,9 @@ class Producer:
     can read a delivered record immediately; with `1` only after the other replicas have copied it.
 
     Call `flush` or `close`, or use a `with` block, to wait for the records and to learn about failures. A producer that
-    is dropped without that, or at the end of the program, still sends its records for up to 5 s and warns if it fails.
-    This includes the children of `multiprocessing`, and `os._exit(0)`, which the first producer wraps for that purpose.
+    is dropped without that, or at the end of the program, still sends its records for up to 5 s. If one is lost, the
+    process exits with status 1. This includes the children of `multiprocessing`, and `os._exit(0)`, which the first
+    producer wraps for that purpose. Scans, queries and exports in this process wait for the records by themselves.
 
     Raises:
         ConfigError: a setting is unknown or has an invalid value, or a file that it names is unusable.
@@ -444,8 +470,8 @@ class Producer:
             headers: column with lists of structs with `key` (string) and `value` (bytes or string), or with maps.
             partition: column with partition numbers; for null, or without a column, chosen as in `produce`.
             timestamp: column with timestamps of any unit, or with int64 milliseconds; for null, or without a column,
-                the current time. `retention.ms` of the topic counts from this time, so a server with its default of
-                seven days soon deletes historical data. This call or a later one then issues a `RuntimeWarning`.
+                the current time. `retention.ms` of the topic counts from this time, so a topic that has a retention
+                soon deletes historical data. This call or a later one then issues a `RuntimeWarning`.
             value_format: "json" encodes strings and bytes as JSON too. "avro" writes Avro as Confluent's serializers
                 do, and registers its schema under the subject `<topic>-value`; if that fails, it raises `MisuseError`.
             schema_registry: as in `scan`.
@@ -486,9 +512,9 @@ class Producer:
         >>> broker.topics["credits"].count()
         1
 
-        The transaction is committed at the end of the block, and aborted if the block raises. Consumers with
-        `isolation_level="read_committed"` only see records of committed transactions. To process each record exactly
-        once, commit the consumer's offsets in the same transaction:
+        The transaction is committed at the end of the block, and aborted if the block raises. Consumers only see the
+        records of committed transactions. To process each record exactly once, commit the consumer's offsets in the
+        same transaction:
 
             producer = headwater.Producer(broker, transactional_id="billing-1")
             producer.init_transactions()
@@ -694,7 +720,7 @@ class Record:
 class Consumer:
     """Reads records, alone or as a member of a group. Only one thread may poll; other calls are thread-safe.
 
-    >>> with headwater.Consumer(broker, "orders", group="billing", auto_offset_reset="earliest") as consumer:
+    >>> with headwater.Consumer(broker, "orders", group="billing") as consumer:
     ...     for record in consumer:
     ...         print(record.offset, record.json())
     ...         break
@@ -703,12 +729,16 @@ class Consumer:
     Args:
         cluster: a `Broker`, or the address of any Kafka-compatible cluster.
         topics: one topic or several.
-        group: the consumer group. With a group, Kafka's defaults apply: start at the latest offset, auto-commit every
-            5 s. Without a group, all partitions are read from the beginning and nothing is committed.
+        group: the consumer group. It continues at its committed offsets, and commits every 5 s. Without a group, all
+            partitions are read and nothing is committed.
+        auto_offset_reset: where to start without an offset, or with one that was deleted: "earliest" (the default),
+            "latest", or "none" to fail. With "earliest", a `DataLossWarning` counts the records that were deleted
+            unread.
+        isolation_level: "read_committed" (the default) skips aborted records, and waits at an open transaction.
         key_deserializer, value_deserializer: functions that convert bytes to your objects.
         config: Kafka's consumer settings by name, with dots or underscores.
             This includes those for TLS and SASL, and `config_file`, the path of a `client.properties` file.
-        settings: the same as keywords, such as `auto_offset_reset="earliest"`. They override `config`. The signature
+        settings: the same as keywords, such as `auto_offset_reset="latest"`. They override `config`. The signature
             names the most common ones; None leaves a setting out.
 
     Each `timeout` is a number of seconds, text such as `"30s"`, or a `timedelta`.
@@ -773,8 +803,7 @@ class Consumer:
         [0, 1, 2]
 
         Otherwise waits up to `timeout` for the first one (None: forever) and then returns an empty list. Warns
-        if there are no records because no broker is reachable or a topic does not exist, or because a new group has
-        started after them by default.
+        if there are no records because no broker is reachable or a topic does not exist.
 
         If a deserializer raises, the records before that one are returned first. The next call raises the exception,
         whose note says how to skip the record.
@@ -802,21 +831,19 @@ class Consumer:
         >>> len(batch)
         3
 
-        The options and the columns are those of `headwater.scan`, except that a batch always has `__key` and
-        `__headers`, and that keys and values without a format are bytes. The first values of each topic decide its
-        format, and topics with different formats come in different batches.
+        The options and the columns are those of `headwater.scan`, except that a batch always has `__key`, `__headers`
+        and `__tombstone`, and that keys and values without a format are bytes. The first values of each topic decide
+        its format, and topics with different formats come in different batches.
 
         Without a `value_schema`, the schema grows with
         the records: a batch can have new columns and wider types than the one before, and a note reports each change.
         A field that was always null so far has Arrow's null type. Pass a schema, or `value_format="bytes"`, if your
         program depends on the columns.
 
-        Unlike a scan, a consumer also returns records of aborted transactions, unless its `isolation_level` is
-        "read_committed".
-
         Raises:
             MisuseError: the format is ambiguous; the next poll returns the same records.
-            CorruptRecordError: a value does not match and `bad_rows` is "fail"; the next poll returns the same records.
+            CorruptRecordError: a value does not match and `bad_rows` is "fail", or it is a tombstone and `columns` lacks
+                `__tombstone`; the next poll returns the same records.
         """
     def until_idle(self, timeout: Duration = 1) -> Iterator[Record]:
         """Iterates over the records, and ends when all are read and no new one has arrived for `timeout`.
@@ -826,7 +853,8 @@ class Consumer:
         [0, 1, 2]
 
         The time for connecting and for joining the group does not count. Only the partitions of this consumer matter,
-        except for paused ones. A later loop continues with the next record.
+        except for paused ones. A later loop continues with the next record. Warns if the loop ends at an open
+        transaction.
 
         Raises:
             BrokerError: a topic still does not exist after `timeout`.
@@ -872,7 +900,7 @@ class Consumer:
     ) -> dict[TopicPartition, OffsetAndMetadata]:
         """Commits these offsets, by default those after the last returned records. Returns the committed offsets.
 
-        >>> with headwater.Consumer(broker, "orders", group="billing", auto_offset_reset="earliest") as consumer:
+        >>> with headwater.Consumer(broker, "orders", group="billing") as consumer:
         ...     records = consumer.poll(max_records=2)
         ...     consumer.commit()["orders", 0].offset
         2
@@ -939,7 +967,8 @@ class ShareConsumer:
     is released if its loop ends, the consumer closes, the process dies, or the program drops the record. After
     `share.delivery.count.limit` deliveries, 5 by default, the group gives up on it. A group that this class starts
     waits 1, 4, 16 and 64 seconds between them, and then writes the record to the topic `dlq.GROUP`. These defaults,
-    and everything else that Headwater adds to Kafka's share groups, are experimental.
+    and everything else that Headwater adds to Kafka's share groups, are experimental. Such a group also skips the
+    records of aborted transactions.
 
     A loop holds one record at a time, and raises `MisuseError` if it continues without an acknowledgement. Several
     threads can each run their own loop; all methods are thread-safe.
@@ -1216,6 +1245,9 @@ class Admin:
         """Creates ACLs, such as `Acl("alice", "read", "topic", "flights")`. One that exists is not an error.
 
         Brokers apply changes of ACLs, users and quotas a moment after the call has returned.
+
+        Raises:
+            MisuseError: an ACL would never apply, such as one for `user:alice` or for the host `localhost`.
         """
     def describe_acls(self, matching: AclFilter | Acl | None = None) -> list[Acl]:
         """The ACLs that match a filter, sorted; by default all."""
@@ -1688,6 +1720,9 @@ def partition_bounds(
 ) -> list[tuple[int, int, int]]:
     """Returns number, first offset and end offset of each partition. Internal, for `headwater._topic`."""
 
+def escape_formulas(csv: bytes) -> bytes:
+    """Returns whole rows of CSV with an apostrophe before each text that a spreadsheet would run. Internal."""
+
 def sql_type_of_text(text: str) -> str:
     """Returns PostgreSQL's type for a string of plain JSON. Internal."""
 
@@ -1750,6 +1785,8 @@ class TableColumns:
     def with_level(self, column: str, source: str, unit: str | None) -> TableColumns:
         """Adds the column that `TableRows.with_level` computes."""
     def with_metadata(self, metadata: dict[str, str]) -> TableColumns: ...
+    def pandas_types(self, folders: TableColumns | None = None) -> str:
+        """Returns the entry `pandas` for the footer of a Parquet file, whose folders stand for further columns."""
     def with_plain_types(self) -> TableColumns:
         """Returns the columns with strings instead of JSON, and numbers instead of stored durations."""
     def without_wide_decimals(self) -> TableColumns:
@@ -1772,6 +1809,8 @@ class TableRows:
         """Returns the rows with these columns. `constant` fills the column that it names with a text."""
     def renamed(self, columns: TableColumns) -> TableRows:
         """Returns the rows with the names of these columns, which match by position."""
+    @property
+    def columns(self) -> TableColumns: ...
     def count_bad(self) -> int: ...
     def has_lookalikes(self) -> bool:
         """Returns whether a `variant` has a string such as "80", which a file cannot tell from another value."""

@@ -30,7 +30,7 @@ from headwater._sources.names import (
     record_columns_of,
 )
 from headwater._sources.order import Order, Truncation
-from headwater.errors import CorruptRecordError
+from headwater.errors import CorruptRecordError, MisuseError
 
 # New rows are collected until they are as large as the state, but at least this large.
 PENDING_BYTES_MIN = 8 << 20
@@ -295,7 +295,7 @@ class Changes:
         return pa.array(self._order.sequence(keyed.combine_chunks(), lambda index: sent_keys[index].as_py()))
 
     def check_spellings(self, keys: pa.ChunkedArray) -> None:
-        """Warns if canonical keys such as `7`, `"7"` and `{"id":7}` are likely meant to be one key."""
+        """Fails if canonical keys such as `7`, `"7"` and `{"id":7}` are likely meant to be one key."""
         self._check_frames(keys)
         forms = [pc.starts_with(keys, start) for start in '{"']
         counts = [pc.sum(form).as_py() or 0 for form in forms]
@@ -305,9 +305,11 @@ class Changes:
         wrapped = wrapped.filter(pc.match_substring_regex(wrapped, _WRAPPED_KEY))
         values = pc.unique(pc.replace_substring_regex(wrapped, _WRAPPED_KEY, r"\1\2"))
         if len(values) < len(wrapped) or pc.any(pc.is_in(keys, values)).as_py():
-            warn(
-                f'`{self._topic}` spells a key in several ways, such as `7`, `"7"` and `{{"id": 7}}`, and each has its '
-                'own row; `job.table` and the SQL sink treat them as one, and `key_format="string"` accepts this'
+            raise MisuseError(
+                f'`{self._topic}` spells a key in several ways, such as `7`, `"7"` and `{{"id": 7}}`, so a row may '
+                "miss its update or deletion",
+                hint='`key_format="string"` gives each spelling its own row, and `job.table` treats them as one',
+                arguments={"key_format": "string"},
             )
 
     def _check_frames(self, keys: pa.ChunkedArray) -> None:

@@ -9,7 +9,6 @@ use clap::Args;
 use headwater_arrow::{LossKind, OnDataLoss, ScanBound};
 use headwater_client::mirror::MirrorState;
 use headwater_copier::{Bound, Error, Job, Options, Progress, Report, Selection};
-use headwater_error::Explain;
 use indicatif::{DecimalBytes, ProgressBar, ProgressStyle};
 use serde::Serialize;
 use serde_json::json;
