@@ -110,6 +110,8 @@ impl Nodes {
         let addresses = addresses.join(",");
         let mut config = BrokerConfig::new(DATA);
         config.set("controller.quorum.bootstrap.servers", &addresses).unwrap();
+        // With Kafka's seven days, a clock that is wrong by a month could delete records and offsets.
+        config.set("headwater.initial.retention.unlimited", "false").unwrap();
         for &(name, values) in SETTINGS {
             let value = pick(env, values);
             tracing::info!(name, value, "setting");
