@@ -61,7 +61,7 @@ def test_a_scan_stops_at_a_tombstone_that_its_sample_has_missed(broker: Any, top
     # The sample has all records of a topic up to 16 MiB.
     values = [(b"b", b'{"n":1}'.ljust(10_000))] * 1_000
     fill(broker, topic, [*values, RECORDS[2], *values])
-    with pytest.raises(CorruptRecordError, match="offset 1000 .*a tombstone"):
+    with pytest.raises(CorruptRecordError, match=r"offset 1000 .*a tombstone"):
         headwater.scan(topic, broker, **types).to_arrow()
     rows = headwater.scan(topic, broker, columns=["__fields", "__key", "__tombstone"], **types).to_arrow()
     assert rows["__tombstone"].to_pylist().count(True) == 1

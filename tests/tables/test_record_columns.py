@@ -200,9 +200,9 @@ def test_the_columns_of_a_poll_do_not_depend_on_its_records(broker, topic):
         for key in (None, "Oslo"):
             send(broker, topic, [key])
             rows = pa.table(consumer.poll_arrow(timeout=60))
-            assert rows.to_pylist() == [{"id": 1, "__key": key and key.encode(), "__headers": []}]
+            assert rows.to_pylist() == [{"id": 1, "__key": key and key.encode(), "__headers": [], "__tombstone": False}]
         batch = consumer.poll_arrow(timeout=0, include_metadata=True)
-        assert pa.schema(batch).names == ["id", "__key", *METADATA, "__headers"]
+        assert pa.schema(batch).names == ["id", "__key", *METADATA, "__headers", "__tombstone"]
 
 
 def test_a_process_shows_one_note_for_a_topic_until_its_types_change(broker, topic, caplog, monkeypatch):

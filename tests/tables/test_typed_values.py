@@ -460,7 +460,7 @@ def test_a_failed_poll_returns_the_same_records_again(broker: headwater.Broker, 
 
 
 def test_polling_with_an_inferred_schema(broker: headwater.Broker, target: Target, topic: str) -> None:
-    fill(broker, topic, [None, '{"a": 1}', '{"a": 2, "b": "x"}', '{"a": 3, "c": 1}'])
+    fill(broker, topic, ["{}", '{"a": 1}', '{"a": 2, "b": "x"}', '{"a": 3, "c": 1}'])
     with headwater.Consumer(target, topic) as consumer:
         first = pa.table(consumer.poll_arrow(max_records=3, timeout=30, columns=["__fields"], value_format="json"))
         assert first.to_pylist() == [{"a": None, "b": None}, {"a": 1, "b": None}, {"a": 2, "b": "x"}]

@@ -121,6 +121,9 @@ def generated_options(kind: str, count: int) -> Iterator[dict[str, Any]]:
 def comparable(table: Any) -> Rows:
     frame = pl.DataFrame(table)
     frame = frame.select(name for name in frame.columns if name.removeprefix("__") not in UNCOMPARED)
+    # A consumer always has this column.
+    if "__tombstone" in frame.columns and not frame["__tombstone"].any():
+        frame = frame.drop("__tombstone")
     # A consumer keeps text as bytes.
     frame = frame.cast(
         {name: pl.Binary for name in ("key", "value", "__key", "__value") if frame.schema.get(name) == pl.String}
