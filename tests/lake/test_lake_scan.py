@@ -54,20 +54,13 @@ def test_columns_partitions_and_bounds(local: Lake) -> None:
 
 
 @pytest.mark.filterwarnings("error::RuntimeWarning")
-@pytest.mark.parametrize("part", [{"start": date(2026, 3, 2)}, {"end": date(2026, 3, 2)}, {"partitions": [1]}])
+@pytest.mark.parametrize("part", [{"end": date(2026, 3, 2)}, {"partitions": [1]}])
 def test_a_scan_beyond_the_part_that_its_table_has_warns(directory: Lake, part: dict[str, Any]) -> None:
     directory.send(4, days=[0, 0, 2, 2])
     directory.export(**part)
     assert directory.scan(**part).num_rows == 2
     with pytest.warns(RuntimeWarning, match="lacks the other records"):
         assert directory.scan().num_rows == 2
-
-
-def test_a_scan_says_that_its_table_began_late(directory: Lake, capsys: pytest.CaptureFixture[str]) -> None:
-    directory.send(4)
-    directory.export(start=1)
-    assert directory.scan().num_rows == 2
-    assert "began late" in capsys.readouterr().err
 
 
 def test_only_a_gap_inside_the_bounds_is_an_error(directory: Lake) -> None:

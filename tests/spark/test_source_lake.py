@@ -17,6 +17,7 @@ from pyspark.sql.types import StructType
 from pyspark_headwater.errors import SourceError
 from pyspark_headwater.options import ReadOptions, Use
 from pyspark_headwater.source import DefaultSource
+from support import frozen_exports
 
 
 def send(broker: headwater.Broker, topic: str, numbers: range, **more: object) -> None:
@@ -60,6 +61,28 @@ def read(broker: headwater.Broker, **options: object) -> tuple[StructType, list[
     reader = pickle.loads(cloudpickle.dumps(source)).reader(schema)
     batches = [batch for task in reader.partitions() for batch in reader.read(task)]
     return schema, sorted(repr(row) for batch in batches for row in batch.to_pylist())
+
+
+def test_the_topic_supplies_the_records_before_a_table(own: headwater.Broker, tmp_path: Path) -> None:
+    send(own, "a", range(8))
+    headwater.export("a", own, tmp_path / "a", start=2, progress=False)
+    send(own, "a", range(8, 12))
+    options = {"subscribe": "a", "valueFormat": "json"}
+    assert read(own, lake=tmp_path, **options) == read(own, **options)
+
+
+@pytest.mark.parametrize("archive", frozen_exports.ARCHIVES, ids=lambda archive: archive.name)
+def test_the_tables_of_every_release_are_read(archive: Path, tmp_path: Path) -> None:
+    with frozen_exports.unpack(archive, tmp_path) as broker:
+        frozen_exports.send(broker, range(6, 8))
+        options = {"subscribe": "events", "includeHeaders": "true"}
+        expected = read(broker, **options)
+        with headwater.Admin(broker) as admin:
+            admin.delete_records({("events", 0): 1, ("events", 1): 1})
+        for format in frozen_exports.FORMATS:
+            assert read(broker, lake=tmp_path / format / "bytes", **options) == expected
+            _, rows = read(broker, lake=tmp_path / format / "days", valueFormat="auto", **options)
+            assert [row.partition(",")[0] for row in rows] == [f"{{'n': {n}" for n in range(8)]
 
 
 SELECTIONS: list[dict[str, object]] = [

@@ -56,6 +56,7 @@ STATE = State(
         time_types={"at": "timestamp"},
     ),
     flaws=frozenset(Flaw),
+    first_offsets={0: 3},
     current=Current((Truncation(0, 1, 2, 3),), has_key_schemas=True),
 )
 
@@ -120,7 +121,7 @@ def test_the_page_says_where_each_format_keeps_the_state(broker: Any, topic: str
     "state",
     [
         STATE,
-        State("orders", Position(), Reading(), Partitioning((), "topic")),
+        State("orders", Position(), Reading(), Partitioning((), "topic"), first_offsets=None),
         replace(STATE, reading=Reading(value_schema={"b": "long", "a": "long"}, key_schema=External.SCHEMA)),
     ],
     ids=["full", "empty", "other schemas"],

@@ -111,12 +111,10 @@ def test_a_newer_table_is_rejected(broker: headwater.Broker, tmp_path: Path, tab
 
 
 @pytest.mark.parametrize("table", frozen.TABLES)
-def test_a_table_of_an_unreleased_format_is_rejected(broker: headwater.Broker, tmp_path: Path, table: str) -> None:
-    frozen.extract(frozen.UNRELEASED_EXPORTS, tmp_path / "old")
-    before = contents(tmp_path / "old")
-    with pytest.raises(headwater.errors.StorageError, match=r"has format 3.*\nhint: export to a new table"):
-        headwater.export("orders", broker, tmp_path / "old" / table)
-    assert contents(tmp_path / "old") == before
+def test_a_table_is_read_without_its_topic(tmp_path: Path, table: str) -> None:
+    frozen.extract(frozen.UNRELEASED_EXPORTS, tmp_path)
+    with headwater.Broker() as broker, pytest.warns(RuntimeWarning, match="does not exist"):
+        assert pa.table(headwater.scan("orders", broker, lake=tmp_path / table))["price"].to_pylist() == [1, 2, 4]
 
 
 def test_a_newer_job_is_rejected_without_advice_to_reset_it(broker: headwater.Broker) -> None:

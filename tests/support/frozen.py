@@ -1,10 +1,11 @@
 """Saves a small sample of every stored format, which all later versions must continue: `make freeze-formats`.
 
-The archive of a minor version is `tests/stored_formats/data/MAJOR.MINOR.tar.gz`. Never replace one that was released.
+The archive of a minor version is `tests/stored_formats/data/MAJOR.MINOR.tar.gz`. Never replace one.
+`0.1` is that of commit fa72168c, and `16499488` that of the release before it.
 
     data/              a data directory with `orders`, its mirror, two groups, a schema, a user, and a job's state
     backup/            a backup of `orders`, with its groups and its schema
-    parquet/, delta/   exports of `orders`; not Iceberg, whose metadata has absolute paths
+    parquet/, delta/   exports of `orders`; `frozen_exports.py` has Iceberg, and tables with options
     spark/             the checkpoint of a stream that has read `orders`
 """
 
@@ -27,7 +28,7 @@ from support import REPOSITORY, TESTS
 FOLDER = TESTS / "stored_formats/data"
 ARCHIVES = sorted(FOLDER.glob("*.tar.gz"))
 CURRENT = FOLDER / "{}.{}.tar.gz".format(*headwater.__version__.split("."))
-# Exports in format 3, which no release reads.
+# Exports in format 3, without their topic.
 UNRELEASED_EXPORTS = TESTS / "stored_formats/unreleased_exports.tar.gz"
 TABLES = ["parquet", "delta"]
 # Records and offsets must not expire, however old the archive is.
@@ -113,15 +114,18 @@ def fill(folder: Path, spark: Any) -> None:
         assert run_spark(spark, broker, folder)[:3] == [1, 2, 4]
 
 
-def pack(folder: Path) -> None:
+def pack(folder: Path, target: Path, *, has_own_path: bool = False) -> None:
+    """Writes a new archive. It fails if `target` exists."""
+    private = [REPOSITORY, f"{Path.home()}/", f'"{socket.gethostname()}', *([] if has_own_path else [folder.parent])]
     # The disk reserve is large, and a broker creates it again.
     paths = sorted(path for path in folder.rglob("*") if path.name != "headwater-spare-space")
     for path in filter(Path.is_file, paths):
-        for private in (folder.parent, REPOSITORY, f"{Path.home()}/", f'"{socket.gethostname()}'):
-            assert os.fsencode(private) not in path.read_bytes(), f"{path} contains {private}"
-    with tarfile.open(CURRENT, "w:gz") as archive:
+        for text in private:
+            assert os.fsencode(text) not in path.read_bytes(), f"{path} contains {text}"
+    with tarfile.open(target, "x:gz") as archive:
         for path in paths:
             archive.add(path, path.relative_to(folder), recursive=False, filter=_without_owner)
+    print(f"wrote {target.relative_to(REPOSITORY)}, {target.stat().st_size:,} bytes")
 
 
 def _without_owner(member: tarfile.TarInfo) -> tarfile.TarInfo:
@@ -138,8 +142,7 @@ def main() -> None:
 
     with tempfile.TemporaryDirectory() as work, local_session(Path(work), quick=True) as spark:
         fill(Path(work, "sample"), spark)
-        pack(Path(work, "sample"))
-    print(f"wrote {CURRENT.relative_to(REPOSITORY)}, {CURRENT.stat().st_size:,} bytes")
+        pack(Path(work, "sample"), CURRENT)
 
 
 if __name__ == "__main__":

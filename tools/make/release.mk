@@ -42,10 +42,11 @@ test-upgrade: .venv/tools.stamp .venv/dev.stamp
 	@HEADWATER_TEST_OLD_WHEEL="$(OLD_WHEEL)" $(PYTEST) tests/upgrade
 
 .PHONY: freeze-formats
-# Save a sample of this version's stored formats in tests/stored_formats/data, with the wheel of `make release-check`.
+# Save a sample of this version's stored formats in tests/stored_formats, with the wheel of `make release-check`.
 RELEASE_WHEEL = $(filter-out %-win_amd64.whl,$(wildcard dist/headwater-*.whl))
 freeze-formats: .venv/spark.stamp spark-jars
 	@test -f "$(RELEASE_WHEEL)" || { echo 'error: dist/ must have one wheel for this system: run `make release-check` first' >&2; exit 1; }
 	@rm -rf .cache/release-wheel
 	@$(PIP) --no-deps --target .cache/release-wheel $(RELEASE_WHEEL)
 	@PYTHONPATH="$(CURDIR)/.cache/release-wheel:tests" $(PY) -m support.frozen
+	@PYTHONPATH="$(CURDIR)/.cache/release-wheel:tests" $(PY) -m support.frozen_exports

@@ -52,9 +52,10 @@ def manifest_to_text(manifest: Manifest, state: State) -> str:
 
 def manifest_from_text(text: str) -> tuple[Manifest, State]:
     stored = Document.parse(text, "manifest")
-    # The state comes first, because it has the version. In earlier formats it is text.
+    # The state comes first, because it has the version. In format 3 it is text.
     if isinstance(stored.fields.get("state"), str):
         state = State.from_text(stored.value("state", str))
+        stored = stored.with_fields(stored.fields | {"files": _files_of_format_3(stored, state)})
     else:
         state = State.from_json(stored.group("state"))
     folder_rows: Counter[Folder] = Counter()
@@ -77,6 +78,20 @@ def manifest_from_text(text: str) -> tuple[Manifest, State]:
         if any(map(_OUTSIDE_TABLE.search, paths)):
             raise stored.invalid(name)
     return manifest, state
+
+
+def _files_of_format_3(stored: Document, state: State) -> list[JsonObject]:
+    """Format 3 maps each path to the day, the rows and the size of its file."""
+    files = []
+    for path, entry in stored.by_name("files", list).items():
+        try:
+            day, rows, size = entry
+        except ValueError:
+            raise stored.invalid("files") from None
+        files.append(
+            {"path": path, "partition": [day] if state.partitioning.levels else [], "rows": rows, "size": size}
+        )
+    return files
 
 
 def _file_to_json(file: DataFile) -> JsonObject:

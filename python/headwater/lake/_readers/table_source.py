@@ -1,4 +1,11 @@
-"""The source of a scan with `lake=`: the files of a table, and then its topic from the table's checkpoint."""
+"""The source of a scan with `lake=`: the files of a table, and the records of its topic before and after them.
+
+    topic    |======= head =======|                     |======= tail =======|
+    table                         |======= files =======|
+                            first offsets            position
+
+The topic fills no other gap, because rows that have expired or were deleted must not return.
+"""
 
 from __future__ import annotations
 
@@ -26,30 +33,57 @@ from headwater._sources.pushdown import ALL, Where, intersect
 from headwater._sources.source import BATCH_ROWS_MAX, TopicSource
 from headwater.errors import BrokerError, MisuseError, StorageError
 from headwater.lake._commits.evolution import read_next
-from headwater.lake._commits.feed import ERROR_COLUMNS, Feed
+from headwater.lake._commits.feed import ERROR_COLUMNS, Feed, overlap
 from headwater.lake._commits.retention import report_missing
 from headwater.lake._errors import warn
 from headwater.lake._formats.detection import open_existing
 from headwater.lake._readers.local_files import LocalFiles, local_files, needs_conversion
+from headwater.lake._readers.lowest_values import lowest_values
 from headwater.lake._readers.pinned_files import read_pinned
 from headwater.lake._readers.selection import DAY_MS, Bound, Selection
 from headwater.lake._state.partitioning import Days
-from headwater.lake._state.state import Flaw, State
+from headwater.lake._state.state import Flaw, Position, State
 from headwater.lake._tables.columns import warn_about_bad_rows
 from headwater.lake._tables.data_files import read
 from headwater.lake._tables.table import EPOCH, DataFile, Table
 
 
+class _Records(NamedTuple):
+    """Records that a table lacks."""
+
+    source: TopicSource
+    # Those before any `narrow`. A later call can ask for one that an earlier one left out.
+    columns: list[str]
+
+    @staticmethod
+    def of(plan: Plan) -> _Records:
+        source = TopicSource(plan.narrow(plan.ranges))
+        return _Records(source, source.columns)
+
+    def narrow(self, columns: Sequence[str], where: Where) -> _Records:
+        decoded = [name for name in columns if name in self.columns]
+        return self._replace(source=self.source.narrow(decoded or None, where))
+
+    def of_partitions(self, *partitions: int) -> _Records:
+        return self._replace(source=self.source.narrow(where=Where(partitions)))
+
+    def by_partition(self) -> list[_Records]:
+        return [self.of_partitions(at) for at, (first, end) in self.source.plan.ranges.items() if first < end]
+
+
 class _Snapshot(NamedTuple):
     files: list[DataFile]
-    # The records that the table lacks.
-    tail: TopicSource
-    # The state that the table would have after an export of the tail.
+    # None if the scan needs no record before the table.
+    head: _Records | None
+    tail: _Records
+    # The state that the table would have after an export of the head and the tail.
     whole: State
     # The state that the files belong to.
     stored: State
     # The `Table.order_id` that their positions belong to.
     order_id: str | None
+    # Whether the scan has no start, and both the table and the topic lack the first records.
+    lacks_beginning: bool
 
 
 @dataclass(frozen=True, kw_only=True, repr=False)
@@ -148,19 +182,14 @@ class TableSource(ProjectedSource):
             state = state.with_flaw(Flaw.DELETED_ROWS)
         elif Flaw.DELETED_ROWS in state.flaws and not _begins_in_table(state, selection, files):
             note_once(f"rows of the table `{table.name}` have expired or were deleted, and this scan lacks them")
-        self._report_left_out(table, state)
+        self._check_start(state, files)
+        state = self._with_first_offsets(state, files)
+        self._report_left_out(table, state, files)
         state, ends = self._feed.resume(state, table.gap, selection.offsets, checks_compaction=True)
         # Raises an error if the table lacks a column that the bounds need.
         _fields(state.columns, selection.columns)
-        firsts = {at: min(max(offset, selection.offsets(at).start), ends[at]) for at, offset in state.offsets.items()}
-        # The tail has the records that are both in the period of the table and in that of the scan.
-        since, until = intersect(state.reading.times, self._bounds.times)
-        if since is not None and until is not None:
-            since = min(since, until)
-        before_tail = replace(state, position=replace(state.position, offsets=firsts))
-        before_tail = before_tail.with_reading(times=(since, until))
-        tail, whole = read_next(self._feed, table, before_tail, ends)
-        if Flaw.BAD_ROWS in state.flaws or (tail.inference and tail.inference.misfits):
+        plans, whole = self._read_topic(state, ends)
+        if Flaw.BAD_ROWS in state.flaws or any(plan.inference and plan.inference.misfits for plan in plans):
             warn_about_bad_rows(
                 f"values that cannot be decoded or do not fit the columns of `{table.name}` are null; `__value_error` "
                 "has the reason, and `__value_raw` the record",
@@ -172,11 +201,92 @@ class TableSource(ProjectedSource):
                 "or the boolean, and this scan returns it as that",
                 hint="compare such values as text, in SQL with `->>`",
             )
-        return _Snapshot(files, TopicSource(tail.narrow(tail.ranges)), whole, state, table.order_id)
+        *head, tail = map(_Records.of, plans)
+        has_start = bool(selection.start.offsets) or selection.start.time_ms is not None
+        lacks_beginning = not has_start and any(self._starts.get(at) for at in state.first_offsets or ())
+        return _Snapshot(files, head[0] if head else None, tail, whole, state, table.order_id, lacks_beginning)
 
-    def _report_left_out(self, table: Table, state: State) -> None:
+    @cached_property
+    def _starts(self) -> dict[int, int]:
+        """The first offset that the scan can get from the topic, in each of its partitions that the table has."""
+        held = self._bounds.ranges
+        wanted = {at: self._selection.offsets(at) for at in self._table[1].offsets if at in held}
+        return {at: max(held[at][0], offsets.start) for at, offsets in wanted.items() if offsets}
+
+    def _check_start(self, state: State, files: list[DataFile]) -> None:
+        """Raises a `DataLossError` if `start` names records that the topic has deleted and the table never had."""
+        selection = self._selection
+        firsts = {at: first for at, first in (state.first_offsets or {}).items() if selection.offsets(at)}
+        expired = {}
+        for loss in self._bounds.losses:
+            if loss.deleted:
+                at, start, _ = loss.deleted
+                if start < firsts.get(at, 0):
+                    self._feed.accept([loss])
+            elif loss.kind == "deleted":
+                # The loss of a start time only has its partition in its message.
+                expired |= {at: loss for at in firsts if loss.message.startswith(f"{state.topic}-{at}:")}
+        since, _ = state.reading.times
+        limit = selection.microseconds.start
+        if not expired or (since is not None and since * 1000 <= limit):
+            return
+        oldest = self._lowest(state, files, state.record.timestamp, dict.fromkeys(expired, limit))
+        if oldest is not None:
+            self._feed.accept([loss for at, loss in expired.items() if at not in oldest or oldest[at] > limit])
+
+    def _with_first_offsets(self, state: State, files: list[DataFile]) -> State:
+        """Takes the first offsets from the rows, if an earlier format has not stored them."""
+        if state.first_offsets is not None or Flaw.REPEATED_OFFSETS in state.flaws:
+            return state
+        starts = self._starts
+        unclear = {at: start for at, start in starts.items() if start < state.offsets[at]}
+        lowest = self._lowest(state, files, state.record.offset, unclear)
+        if lowest is None:
+            return state
+        firsts = {at: min(offset, lowest.get(at, offset)) for at, offset in state.offsets.items()}
+        if any(firsts[at] for at in starts) and not any(starts.values()):
+            # The topic has deleted nothing, so the table has only begun late.
+            state = replace(state, flaws=state.flaws - {Flaw.SKIPPED_RECORDS})
+        return state.beginning_at(firsts)
+
+    def _lowest(
+        self, state: State, files: list[DataFile], column: str, limits: dict[int, int]
+    ) -> dict[int, int] | None:
+        return lowest_values(self._table[0], state, files, column, limits, self._open_newest)
+
+    def _read_topic(self, state: State, ends: dict[int, int]) -> tuple[list[Plan], State]:
+        """Returns the head if there is one, the tail, and the state of a table that has both."""
+        table, _ = self._table
+        wanted = self._selection.offsets
+        since, _ = self._bounds.times
+        # The records after the end time of the table are not a part of it.
+        _, until = intersect(state.reading.times, self._bounds.times)
+        state = state.with_reading(times=(since if since is None or until is None else min(since, until), until))
+        firsts = {at: min(max(offset, wanted(at).start), ends[at]) for at, offset in state.offsets.items()}
+        position = replace(state.position, offsets=firsts)
+        tail, whole = read_next(self._feed, table, replace(state, position=position), ends)
+
+        # After a rollback, the first offsets may belong to other records.
+        table_starts = {} if Flaw.REPEATED_OFFSETS in state.flaws else state.first_offsets or {}
+        gaps = {at: overlap(range(start, table_starts.get(at, 0)), wanted(at)) for at, start in self._starts.items()}
+        gaps = {at: gaps.get(at) or range(end, end) for at, end in ends.items()}
+        if not any(gaps.values()):
+            return [tail], whole
+        before_head = replace(whole, position=Position({at: gap.start for at, gap in gaps.items()}, position.topic_id))
+        # This recognizes the formats if neither the table nor the tail has a record.
+        before_head, head_ends = self._feed.resume(before_head, None, gaps.__getitem__, checks_compaction=False)
+        head, with_head = read_next(self._feed, table, before_head, head_ends)
+        if (with_head.schema, with_head.reading) != (whole.schema, whole.reading):
+            tail, with_head = read_next(self._feed, table, replace(with_head, position=position), ends)
+        return [head, tail], with_head
+
+    def _report_left_out(self, table: Table, state: State, files: list[DataFile]) -> None:
         """Reports if the scan asks for records that the exports have left out, because it leaves them out too."""
-        lacks_times = intersect(state.reading.times, self._bounds.times) != self._bounds.times
+        since, until = state.reading.times
+        if since is not None and _has_all_offsets(state, files):
+            # No late record was left out, so the head has all earlier ones.
+            since = None
+        lacks_times = intersect((since, until), self._bounds.times) != self._bounds.times
         lacks_partitions = self._partitions is None and state.reading.partitions is not None
         if lacks_times or lacks_partitions:
             warn(
@@ -186,7 +296,7 @@ class TableSource(ProjectedSource):
                 arguments={"start": None, "end": None, "partitions": None, "lake": None},
             )
         elif Flaw.SKIPPED_RECORDS in state.flaws and state.reading.times[0] is None:
-            note_once(f"the table `{table.name}` began late or has skipped records, and a scan does not add them")
+            note_once(f"the table `{table.name}` does not have all records of its topic, and this scan lacks them too")
 
     def _missing(self, files: list[DataFile]) -> set[DataFile]:
         """Returns the files that someone has deleted. A file that was merged just now is not one of them."""
@@ -243,7 +353,7 @@ class TableSource(ProjectedSource):
                 f"rows of the table `{self._location}` have expired or were deleted, so keys may be missing or outdated"
             )
             accept([Loss("deleted", problem)], self._on_data_loss)
-        elif Flaw.SKIPPED_RECORDS in self._rows.whole.flaws:
+        elif Flaw.SKIPPED_RECORDS in self._rows.whole.flaws or self._rows.lacks_beginning:
             warn_of_loss(f"the table `{self._location}` lacks records of its topic, so keys may be missing or outdated")
         markers = [name for name in MARKERS if name in self._rows.whole.fields.names]
         if markers and self._rows.whole.reading.envelope == "connect":
@@ -277,11 +387,11 @@ class TableSource(ProjectedSource):
 
     @property
     def plan(self) -> Plan:
-        return self._rows.tail.plan
+        return self._rows.tail.source.plan
 
     def _history(self, selection: Selection, names: Sequence[str]) -> Iterator[pa.RecordBatch]:
         table, _ = self._table
-        files, _, whole, stored, order_id = self._rows
+        files, _, _, whole, stored, order_id, _ = self._rows
         # A batch without columns would lose its number of rows.
         fields = _fields(whole.fields, [*names, *selection.columns] or whole.fields.names[:1])
         columns = whole.schema.columns_of(fields)
@@ -304,7 +414,8 @@ class TableSource(ProjectedSource):
         needed = _fields(self._fields, self._source_columns or whole.fields.names[:1])
         stored = self._history(self._selection, [name for name in needed.names if name in whole.fields.names])
         derives_tombstones = TOMBSTONE in self.projection.sources and self._derived_columns
-        for batch in chain(map(TableRows, stored), self._rows.tail.batches()):
+        head = self._rows.head.source.batches() if self._rows.head else ()
+        for batch in chain(head, map(TableRows, stored), self._rows.tail.source.batches()):
             rows = pa.record_batch(batch.convert(needed, (whole.record.topic, whole.topic)))
             rows = _with_header_lists(rows, whole.record.headers)
             if derives_tombstones:
@@ -315,7 +426,7 @@ class TableSource(ProjectedSource):
     def local_files(self) -> LocalFiles | None:
         """Returns the same rows with files in place of the table; None if it is remote, or the rows need conversion."""
         table, _ = self._table
-        files, _, whole, stored, _ = self._rows
+        files, _, _, whole, stored, _, _ = self._rows
         has_nested_columns = self.projection.sources != self.columns
         if has_nested_columns or needs_conversion(_fields(self._fields, self._source_columns), stored, whole):
             return None
@@ -331,8 +442,8 @@ class TableSource(ProjectedSource):
         return LocalFiles(found, selection, tail, whole.topic, derives_tombstones=bool(self._derived_columns))
 
     def pieces(self, bytes_max: int) -> list[TableSource]:
-        """Divides the rows into groups of files of about this size, followed by the partitions of the tail."""
-        files, tail, whole, _, _ = self._rows
+        """Divides the rows into groups of files of about this size, and the partitions of the head and the tail."""
+        files, head, tail, whole, *_ = self._rows
         groups: list[list[DataFile]] = []
         room = 0
         for file in files:
@@ -343,11 +454,10 @@ class TableSource(ProjectedSource):
                 room = bytes_max
             groups[-1].append(file)
             room -= file.size
-        no_records = tail.narrow(where=Where(partitions=()))
-        snapshots = [self._rows._replace(files=group, tail=no_records) for group in groups]
-        for partition, (first, end) in tail.plan.ranges.items():
-            if first < end:
-                snapshots.append(self._rows._replace(files=[], tail=tail.narrow(where=Where((partition,)))))
+        no_rows = self._rows._replace(files=[], head=None, tail=tail.of_partitions())
+        snapshots = [no_rows._replace(head=part) for part in head.by_partition()] if head else []
+        snapshots += [no_rows._replace(files=group) for group in groups]
+        snapshots += [no_rows._replace(tail=part) for part in tail.by_partition()]
         return list(map(self._with_rows, snapshots))
 
     def _with_rows(self, rows: _Snapshot) -> TableSource:
@@ -362,55 +472,52 @@ class TableSource(ProjectedSource):
         names = self._fields.names
         return [*dict.fromkeys(name if name in names else ACTION for name in self.projection.sources)]
 
-    @cached_property
-    def _tail_columns(self) -> list[str]:
-        """The columns of the tail before any `narrow`. A later call can ask for one that an earlier one left out."""
-        return self._rows.tail.columns
-
     def _copy(self) -> TableSource:
         """Returns a source with the same pinned rows."""
         part = TableSource.__new__(TableSource)
         part._rows = self._rows
         part._fields = self._fields
-        part._tail_columns = self._tail_columns
         vars(part).update(vars(self))
         return part
 
     def pin(self) -> list[int]:
         chosen = self._selection.partitions
-        return [number for number in self._rows.tail.pin() if chosen is None or number in chosen]
+        return [number for number in self._rows.tail.source.pin() if chosen is None or number in chosen]
 
     def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> TableSource:
         part = self._copy()
-        tail = self._rows.tail
         part.projection = self.projection.only(columns)
-        decoded = [name for name in part._source_columns if name in self._tail_columns]
-        tail = tail.narrow(decoded or None, where)
+        tail = self._rows.tail.narrow(part._source_columns, where)
         if where.newest is not None and self.record.timestamp in self._rows.whole.fields.names:
-            # If the tail has that many rows, the table's older ones cannot be among the newest.
-            where = where._replace(times=intersect(where.times, (tail.plan.times[0], None)))
+            # If the tail has that many rows, the older ones before it cannot be among the newest.
+            where = where._replace(times=intersect(where.times, (tail.source.plan.times[0], None)))
+        head = self._rows.head.narrow(part._source_columns, where) if self._rows.head else None
         part._selection = self._selection.within(where, self.pin())
-        part._rows = self._rows._replace(tail=tail)
+        part._rows = self._rows._replace(head=head, tail=tail)
         return part
 
     def __getstate__(self) -> dict[str, Any]:
         """Pins the rows, but leaves out the open table."""
         settings = ("_location", "_catalog", "_storage_options", "_columns", "_batch_size", "_on_data_loss")
-        pinned = ("_includes_metadata", "_selection", "_rows", "_tail_columns", "projection")
+        pinned = ("_includes_metadata", "_selection", "_rows", "projection")
         return {name: getattr(self, name) for name in (*settings, *pinned)}
 
     def count(self) -> int:
+        from_topic = sum(part.source.count() for part in (self._rows.head, self._rows.tail) if part)
         if self._selection.columns:
-            return sum(map(len, self._history(self._selection, []))) + self._rows.tail.count()
-        return sum(file.rows for file in self._rows.files) + self._rows.tail.count()
+            return sum(map(len, self._history(self._selection, []))) + from_topic
+        return sum(file.rows for file in self._rows.files) + from_topic
 
     def end_offsets(self) -> Offsets:
         start = self._selection.start
         end = self._selection.end
         partitions = self._selection.partitions
-        tail = self._rows.tail.end_offsets()
+        tail = self._rows.tail.source.end_offsets()
         ends = {at: offset for at, offset in tail.items() if partitions is None or at in partitions}
         if end.time_ms is not None:
+            table_starts = self._rows.stored.first_offsets or {}
+            head_ends = self._rows.head.source.end_offsets() if self._rows.head else Offsets()
+            ends |= {at: offset for at, offset in head_ends.items() if at in ends and offset < table_starts.get(at, 0)}
             record = self.record
             left_out = Selection(Bound(start.offsets, end.time_ms), Bound(end.offsets), partitions, record)
             for rows in self._history(left_out, [record.partition, record.offset]):
@@ -433,6 +540,13 @@ def _with_tombstones(rows: pa.RecordBatch) -> pa.RecordBatch:
     return rows.append_column(TOMBSTONE, pc.equal(rows[ACTION], IS_TOMBSTONE).fill_null(False))
 
 
+def _has_all_offsets(state: State, files: list[DataFile]) -> bool:
+    """Returns whether a table certainly has a row for each offset from its first ones on."""
+    if state.first_offsets is None:
+        return False
+    return sum(file.rows for file in files) == sum(state.offsets.values()) - sum(state.first_offsets.values())
+
+
 def _record_days(state: State, file: DataFile) -> Days | None:
     """Returns the days of a file's records, if the table is partitioned by their time."""
     level = state.partitioning.time_level
@@ -446,7 +560,7 @@ def _may_match(state: State, selection: Selection, file: DataFile) -> bool:
 
 def _begins_in_table(state: State, selection: Selection, files: list[DataFile]) -> bool:
     """Returns whether a scan starts no earlier than the first day that the table still has."""
-    periods = (_record_days(state, file) for file in files)
+    periods = (_record_days(state, file) for file in files if file.rows)
     starts = [days.first for days in periods if days]
     return bool(starts) and selection.microseconds.start >= (min(starts) - EPOCH).days * DAY_MS * 1000
 

@@ -33,6 +33,9 @@ class Document:
         except ValueError:
             raise _damaged(path) from None
 
+    def with_fields(self, fields: JsonObject) -> Document:
+        return Document(fields, self._path)
+
     def invalid(self, name: str) -> StorageError:
         return _damaged(f"{self._path}.{name}")
 

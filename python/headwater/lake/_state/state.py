@@ -6,7 +6,7 @@ Each group writes and reads its JSON by hand, so that renaming something in Pyth
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Any, TypeVar
@@ -15,15 +15,17 @@ from headwater._clients.types import Offsets
 from headwater._headwater import Inference, TableColumns
 from headwater._sources.names import RecordColumns
 from headwater._sources.order import Truncation
-from headwater.errors import HeadwaterError, StorageError
+from headwater.errors import HeadwaterError
 from headwater.lake._state.document import Document, JsonObject, to_text
+from headwater.lake._state.earlier_formats import in_format
 from headwater.lake._state.partitioning import Folder, Partitioning, folder_name, free_folder_column
 from headwater.lake._state.reading import Reading
 
 _T = TypeVar("_T")
 
 # Increased by every change that an earlier version would misread, or drop when it stores the state again.
-FORMAT_VERSION = 4
+# `earlier_formats.py` then needs a conversion from the previous one.
+FORMAT_VERSION = 5
 
 
 @dataclass(frozen=True)
@@ -145,7 +147,7 @@ class Flaw(Enum):
 
     # Rows have expired, or their files were deleted.
     DELETED_ROWS = "deleted_rows"
-    # The table began after the first record of its topic, or has continued after a loss.
+    # The table has continued after a loss. Without `State.first_offsets`, it may only have begun late.
     SKIPPED_RECORDS = "skipped_records"
     # The topic was recreated or truncated, so older rows can have the same or higher offsets than newer ones.
     REPEATED_OFFSETS = "repeated_offsets"
@@ -197,6 +199,8 @@ class State:
     flaws: frozenset[Flaw] = frozenset()
     # None if the table has all records, and not only the last row of each key.
     current: Current | None = None
+    # Where the table begins in the partitions in which that is not 0. None if an earlier format has not stored it.
+    first_offsets: dict[int, int] | None = field(default_factory=dict)
 
     @property
     def offsets(self) -> dict[int, int]:
@@ -251,6 +255,9 @@ class State:
     def with_reading(self, **changes: Any) -> State:
         return replace(self, reading=replace(self.reading, **changes))
 
+    def beginning_at(self, offsets: Mapping[int, int]) -> State:
+        return replace(self, first_offsets={at: offset for at, offset in sorted(offsets.items()) if offset})
+
     def with_flaw(self, flaw: Flaw) -> State:
         return replace(self, flaws=self.flaws | {flaw})
 
@@ -283,6 +290,7 @@ class State:
             "version": FORMAT_VERSION,
             "topic": self.topic,
             "position": self.position.to_json(),
+            "first_offsets": self.first_offsets,
             "reading": self.reading.to_json(),
             "schema": self.schema.to_json(),
             "partitioning": self.partitioning.to_json(),
@@ -292,7 +300,7 @@ class State:
 
     @staticmethod
     def from_json(stored: Document) -> State:
-        _check_version(stored.value("version", int))
+        stored = in_format(stored, FORMAT_VERSION)
         try:
             flaws = frozenset(map(Flaw, stored.array("flaws", str)))
         except ValueError:
@@ -305,18 +313,5 @@ class State:
             partitioning=Partitioning.from_json(stored.group("partitioning")),
             flaws=flaws,
             current=None if stored.is_null("current_state") else Current.from_json(stored.group("current_state")),
+            first_offsets=None if stored.is_null("first_offsets") else stored.by_partition("first_offsets", int),
         )
-
-
-def _check_version(version: int) -> None:
-    if version == FORMAT_VERSION:
-        return
-    hint = "use the version that wrote it, or a newer one"
-    if version < FORMAT_VERSION:
-        hint = (
-            "export to a new table; other tools can still read this one, so keep it if the topic has deleted some of "
-            "its records"
-        )
-    raise StorageError(
-        f"the table has format {version}, but this version of Headwater reads format {FORMAT_VERSION}", hint=hint
-    )
