@@ -29,7 +29,7 @@ def rest(broker):
 
 @pytest.mark.parametrize("exact", [False, True])
 @pytest.mark.parametrize("writer", ["rest", "stdout", "file"])
-def test_formulas_stay_text(broker, topic, rest, tmp_path, writer, exact):
+def test_formulas_stay_text(broker, topic, rest, tmp_path, *, writer, exact):
     texts = FORMULAS + OTHERS
     with headwater.Producer(broker) as producer:
         producer.produce_many(topic, [{"=name": text, "n": -1} for text in texts], texts, partition=0)
