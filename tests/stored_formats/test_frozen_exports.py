@@ -130,6 +130,16 @@ def test_a_table_gets_a_new_field_and_is_merged(broker: headwater.Broker, tables
         assert rows == [{"n": n, "later": 1 if n in LATER else None} for n in (ALL[2:] if name == "current" else ALL)]
 
 
+def test_a_table_still_keeps_a_value_that_does_not_fit(broker: headwater.Broker, tmp_path: Path) -> None:
+    table = Lake(broker, "events", str(tmp_path / "parquet/days"), "parquet")
+    for n in LATER:
+        with headwater.Producer(broker) as producer:
+            producer.produce("events", event(n) | {"price": "timeout"})
+        with pytest.warns(RuntimeWarning, match="do not fit"):
+            headwater.export("events", broker, table.to)
+    assert table.column("price") == [*(n + 0.5 for n in EXPORTED), None, None]
+
+
 def test_the_next_export_completes_an_unpublished_commit(broker: headwater.Broker, tmp_path: Path) -> None:
     table = Lake(broker, "events", str(tmp_path / frozen_exports.UNPUBLISHED), "parquet")
     expire(broker)

@@ -19,6 +19,7 @@ def lowest_values(
     files: Sequence[DataFile],
     column: str,
     low_enough: dict[int, int],
+    *,
     open_newest: Callable[[], Table],
 ) -> dict[int, int] | None:
     """Returns the lowest offset or timestamp of each partition with rows; None if the rows cannot show it.

@@ -73,15 +73,15 @@ class _Records(NamedTuple):
 
 class _Snapshot(NamedTuple):
     files: list[DataFile]
-    # None if the scan needs no record before the table.
-    head: _Records | None
-    tail: _Records
     # The state that the table would have after an export of the head and the tail.
     whole: State
     # The state that the files belong to.
     stored: State
     # The `Table.order_id` that their positions belong to.
     order_id: str | None
+    # None if the scan needs no record before the table.
+    head: _Records | None
+    tail: _Records
     # Whether the scan has no start, and both the table and the topic lack the first records.
     lacks_beginning: bool
 
@@ -204,7 +204,7 @@ class TableSource(ProjectedSource):
         *head, tail = map(_Records.of, plans)
         has_start = bool(selection.start.offsets) or selection.start.time_ms is not None
         lacks_beginning = not has_start and any(self._starts.get(at) for at in state.first_offsets or ())
-        return _Snapshot(files, head[0] if head else None, tail, whole, state, table.order_id, lacks_beginning)
+        return _Snapshot(files, whole, state, table.order_id, head[0] if head else None, tail, lacks_beginning)
 
     @cached_property
     def _starts(self) -> dict[int, int]:
@@ -252,7 +252,7 @@ class TableSource(ProjectedSource):
     def _lowest(
         self, state: State, files: list[DataFile], column: str, limits: dict[int, int]
     ) -> dict[int, int] | None:
-        return lowest_values(self._table[0], state, files, column, limits, self._open_newest)
+        return lowest_values(self._table[0], state, files, column, limits, open_newest=self._open_newest)
 
     def _read_topic(self, state: State, ends: dict[int, int]) -> tuple[list[Plan], State]:
         """Returns the head if there is one, the tail, and the state of a table that has both."""
@@ -391,7 +391,7 @@ class TableSource(ProjectedSource):
 
     def _history(self, selection: Selection, names: Sequence[str]) -> Iterator[pa.RecordBatch]:
         table, _ = self._table
-        files, _, _, whole, stored, order_id, _ = self._rows
+        files, whole, stored, order_id, *_ = self._rows
         # A batch without columns would lose its number of rows.
         fields = _fields(whole.fields, [*names, *selection.columns] or whole.fields.names[:1])
         columns = whole.schema.columns_of(fields)
@@ -426,7 +426,7 @@ class TableSource(ProjectedSource):
     def local_files(self) -> LocalFiles | None:
         """Returns the same rows with files in place of the table; None if it is remote, or the rows need conversion."""
         table, _ = self._table
-        files, _, _, whole, stored, _, _ = self._rows
+        files, whole, stored, *_ = self._rows
         has_nested_columns = self.projection.sources != self.columns
         if has_nested_columns or needs_conversion(_fields(self._fields, self._source_columns), stored, whole):
             return None
@@ -443,7 +443,7 @@ class TableSource(ProjectedSource):
 
     def pieces(self, bytes_max: int) -> list[TableSource]:
         """Divides the rows into groups of files of about this size, and the partitions of the head and the tail."""
-        files, head, tail, whole, *_ = self._rows
+        files, whole, _, _, head, tail, _ = self._rows
         groups: list[list[DataFile]] = []
         room = 0
         for file in files:

@@ -22,6 +22,13 @@ _FLAWS = {
     "has_bad_rows": "bad_rows",
     "has_lookalikes": "ambiguous_strings",
 }
+_NUMBERS = {
+    "integers": "are_integers",
+    "longs": "fit_long",
+    "doubles": "fit_double",
+    "whole_digits": "whole_digits",
+    "scale": "fraction_digits",
+}
 _TIMES = {"date": "date", "local": "local_time", "zoned": "zoned_time", "partly_zoned": "partly_zoned_time"}
 
 
@@ -88,13 +95,13 @@ def _converted(stored: Document, name: str, convert: Callable[[Any], Any]) -> An
 
 def _reading(stored: Document) -> JsonObject:
     options = stored.value("options", dict)
-    envelope = _converted(stored, "options", lambda _: _ENVELOPES.get(options.get("envelope"), options.get("envelope")))
+    envelope = stored.group("options").value("envelope", str) if "envelope" in options else None
     value_format = options.get("value_format", "bytes" if stored.value("has_chosen_bytes", bool) else None)
     times = _converted(stored, "times", lambda pair: dict(zip(("start_ms", "end_ms"), pair, strict=True)))
     return {
         "values": {"format": value_format, "schema": _chosen_schema(options.get("value_schema"))},
         "keys": {"format": options.get("key_format", "bytes"), "schema": _chosen_schema(options.get("key_schema"))},
-        "envelope": envelope,
+        "envelope": _ENVELOPES.get(envelope, envelope),
         "wrapped": False,
         "delimiter": None,
         "registry": "schema_registry" in options,
@@ -150,39 +157,40 @@ def _fields(pairs: Any) -> list[JsonObject]:
     return [{"name": name} | _type(shape) for name, shape in pairs]
 
 
-def _type(shape: object) -> JsonObject:
-    match shape:
-        case str():
-            return {"type": "variant" if shape == "json" else shape}
-        case {"number": numbers}:
-            return {
-                "type": "number",
-                "are_integers": numbers["integers"],
-                "fit_long": numbers["longs"],
-                "fit_double": numbers["doubles"],
-                "whole_digits": numbers["whole_digits"],
-                "fraction_digits": numbers["scale"],
-            }
-        case {"time": times}:
-            return {
-                "type": _TIMES[times["kind"]],
-                "needs_nanoseconds": times["needs_nanos"],
-                "allows_nanoseconds": times["allows_nanos"],
-            }
-        case {"list": element}:
-            return {"type": "list", "of": _type(element)}
-        case {"map": value}:
-            return {"type": "map", "of": _type(value)}
-        case {"object": fields}:
-            return {"type": "record", "fields": _fields(fields)}
-        case {"undeclared": [keys_max, names, shapes]}:
-            return {"type": "object", "fields": _fields(zip(names, shapes, strict=True)), "keys_max": keys_max}
-        case {"declared": {"decimal": [precision, scale]}}:
-            return {"type": "declared", "as": "decimal", "precision": precision, "scale": scale}
-        case {"declared": {"timestamp": {"nanos": has_nanoseconds, "utc": is_utc}}}:
-            return {"type": "declared", "as": "timestamp", "has_nanoseconds": has_nanoseconds, "is_utc": is_utc}
-        case {"declared": name}:
-            return {"type": "declared", "as": "string" if name == "text" else name}
-        case {"chosen": [arrow_schema, is_seen]}:
-            return {"type": "chosen", "arrow_schema": arrow_schema, "is_seen": is_seen}
-    raise ValueError(shape)
+def _type(shape: Any) -> JsonObject:
+    """A shape is a name, or an object with one member."""
+    if isinstance(shape, str):
+        return {"type": "variant" if shape == "json" else shape}
+    ((kind, content),) = shape.items()
+    converted: JsonObject
+    match kind:
+        case "number":
+            converted = {new: content[old] for old, new in _NUMBERS.items()}
+        case "time":
+            kind = _TIMES[content["kind"]]
+            converted = {"needs_nanoseconds": content["needs_nanos"], "allows_nanoseconds": content["allows_nanos"]}
+        case "list" | "map":
+            converted = {"of": _type(content)}
+        case "object":
+            kind = "record"
+            converted = {"fields": _fields(content)}
+        case "undeclared":
+            kind = "object"
+            keys_max, names, shapes = content
+            converted = {"fields": _fields(zip(names, shapes, strict=True)), "keys_max": keys_max}
+        case "declared":
+            converted = _declared(content)
+        case "chosen":
+            converted = dict(zip(("arrow_schema", "is_seen"), content, strict=True))
+        case _:
+            raise ValueError(kind)
+    return {"type": kind} | converted
+
+
+def _declared(scalar: Any) -> JsonObject:
+    match scalar:
+        case {"decimal": [precision, scale]}:
+            return {"as": "decimal", "precision": precision, "scale": scale}
+        case {"timestamp": {"nanos": has_nanoseconds, "utc": is_utc}}:
+            return {"as": "timestamp", "has_nanoseconds": has_nanoseconds, "is_utc": is_utc}
+    return {"as": "string" if scalar == "text" else scalar}
