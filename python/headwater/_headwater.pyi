@@ -79,17 +79,14 @@ __all__ = [
     "connection_settings",
     "consumer_settings",
     "deliver_at_exit",
-    "exit_status",
-    "forget_losses",
-    "never_wait_for_own_records",
-    "report_loss",
-    "wait_for_own_records",
     "deliver_on_sigterm",
     "duration_seconds",
     "escape_formulas",
     "exchange_paths",
+    "exit_status",
     "first_rows",
     "forget_inferences",
+    "forget_losses",
     "has_registry_url",
     "is_backup",
     "is_bucket_url",
@@ -102,12 +99,14 @@ __all__ = [
     "manifest_text",
     "mirror_status",
     "murmur2",
+    "never_wait_for_own_records",
     "order_changes",
     "partition_bounds",
     "pinned",
     "prepare_secrets",
     "read_records",
     "replica_end_offset",
+    "report_loss",
     "run_cli",
     "selected_topics",
     "set_stop_check",
@@ -127,6 +126,7 @@ __all__ = [
     "variants_from_json",
     "variants_to_json",
     "volume_kind",
+    "wait_for_own_records",
     "wider_sql_type",
     "write_client_file",
     "write_file",
@@ -842,8 +842,8 @@ class Consumer:
 
         Raises:
             MisuseError: the format is ambiguous; the next poll returns the same records.
-            CorruptRecordError: a value does not match and `bad_rows` is "fail", or it is a tombstone and `columns` lacks
-                `__tombstone`; the next poll returns the same records.
+            CorruptRecordError: a value does not match and `bad_rows` is "fail", or it is a tombstone and `columns`
+                lacks `__tombstone`; the next poll returns the same records.
         """
     def until_idle(self, timeout: Duration = 1) -> Iterator[Record]:
         """Iterates over the records, and ends when all are read and no new one has arrived for `timeout`.

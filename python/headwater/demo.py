@@ -175,7 +175,7 @@ def consume_in_group(broker: headwater.Broker, expected: Summary, progress: Prog
 
     def member(member_summary: Summary) -> None:
         try:
-            with headwater.Consumer(broker, [TOPIC], group="readers", auto_offset_reset="earliest") as consumer:
+            with headwater.Consumer(broker, [TOPIC], group="readers") as consumer:
                 while sum(m.count for m in members) < expected.count and time.monotonic() < deadline and not errors:
                     member_summary.add_records(consumer.poll(max_records=10_000, timeout=0.1))
                     progress.at(sum(m.count for m in members))

@@ -17,7 +17,7 @@ _FILTER = '`.where("not __tombstone")`'
 
 
 def check_tombstones(batch: pa.RecordBatch, topic: str, layout: Layout) -> None:
-    """Raises a `SourceError` for the first tombstone of a batch from `headwater.scan` that the DataFrame cannot show."""
+    """Raises a `SourceError` for the first tombstone of a scanned batch that the DataFrame cannot show."""
     if layout.tombstones is Tombstones.ALL:
         return
     rejected = batch.column("__tombstone")

@@ -93,13 +93,23 @@ def test_times_in_plain_json_get_columns_that_widen(pipeline, pg):
     ]
 
 
+def test_a_value_that_does_not_fit_stops_the_sink_and_names_the_choices(pipeline, lite):
+    for value in (404, "", "timeout", 200):
+        pipeline.send((None, {"v": value}))
+    with pytest.raises(PipelineError, match=r'(?s)field `v`.*"timeout".*`dead_letters`.*`bad_rows = "column"`'):
+        pipeline.run(sink_of(pipeline, lite, mode="append"))
+    assert lite("select v from t") == [(404,), (None,)]
+    pipeline.run(sink_of(pipeline, lite, mode="append", bad_rows="column"))
+    assert lite("select v from t") == [(404,), (None,), (None,), (200,)]
+
+
 def test_a_value_that_does_not_fit_leaves_its_column_alone(pipeline, sql):
     values = [
         {"id": 0, "n": 7, "ok": True, "name": "a", "any": {"b": 1}},
         {"id": 1, "n": 7.5, "ok": "true", "name": 5, "any": "x"},
         {"id": 2, "n": "n/a", "ok": False, "name": {"b": 1}, "any": 1.5},
     ]
-    sink = sink_of(pipeline, sql, key=["id"])
+    sink = sink_of(pipeline, sql, key=["id"], bad_rows="column")
     for value, bad_rows in zip(values, (0, 1, 1), strict=True):
         pipeline.send((None, value))
         status = pipeline.run(sink)
@@ -121,7 +131,7 @@ def test_a_value_that_does_not_fit_leaves_its_column_alone(pipeline, sql):
 
 def test_a_number_that_is_too_large_for_sqlite_makes_a_bad_row(pipeline, lite):
     pipeline.send(*((None, {"id": at, "n": n}) for at, n in enumerate([1, 2**63, 2**63 - 1])))
-    assert pipeline.run(sink_of(pipeline, lite, key=["id"])).bad_rows == 1
+    assert pipeline.run(sink_of(pipeline, lite, key=["id"], bad_rows="column")).bad_rows == 1
     assert lite("select n, __value_raw is null from t order by id") == [(1, 1), (None, 0), (2**63 - 1, 1)]
 
 

@@ -1,7 +1,6 @@
 """Names and values that clients choose never control a terminal, and never become a command in a hint."""
 
 import json
-import logging
 import os
 import re
 import shlex
@@ -13,6 +12,7 @@ import headwater
 import pytest
 from headwater._process.commands import as_flag
 from headwater.errors import HeadwaterError
+from headwater.lake._tables.table import log
 
 pytestmark = pytest.mark.unix("a pseudo-terminal")
 
@@ -110,9 +110,7 @@ with headwater.Broker() as broker:
 
 
 def test_loggers_and_errors_escape_codes(caplog):
-    import headwater.lake
-
-    logging.getLogger("headwater.lake").warning("the column %s", NAME)
+    log.warning("the column %s", NAME)
     error = HeadwaterError(NAME, hint=NAME)
     for text in (caplog.text, str(error), error.message, error.hint, str(error.reworded(NAME, hint=NAME))):
         assert_escaped(text)
@@ -120,5 +118,5 @@ def test_loggers_and_errors_escape_codes(caplog):
 
 @pytest.mark.parametrize("value", ["day(time)", "a;b", "$HOME", "*", "it's"])
 def test_the_value_in_a_hint_is_one_word(value):
-    echoed = subprocess.run(f"printf '%s\\n' {as_flag('columns', value)}", shell=True, capture_output=True, text=True)
-    assert echoed.stdout.splitlines() == shlex.split(as_flag("columns", value)) == ["--columns", value]
+    echoed = subprocess.check_output(f"printf '%s\\n' {as_flag('columns', value)}", shell=True, text=True)
+    assert echoed.splitlines() == shlex.split(as_flag("columns", value)) == ["--columns", value]

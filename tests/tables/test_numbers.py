@@ -82,7 +82,7 @@ def test_a_number_that_a_table_cannot_hold_is_a_bad_row(broker: Any, topic: str,
     headwater.export(topic, broker, tmp_path, progress=False)
     send(broker, topic, "connect", str(10**40 + 1), "100")
     with pytest.warns(RuntimeWarning, match="do not fit the table's columns: 1"):
-        headwater.export(topic, broker, tmp_path, progress=False)
+        headwater.export(topic, broker, tmp_path, bad_rows="column", progress=False)
     assert extremes(broker, topic, lake=tmp_path) == (Decimal("9.5"), 100)
 
 

@@ -89,7 +89,7 @@ def _with_fields(dump: Callable[[Any], bytes], whole: _Schema) -> Model:
             described.fields.append(Field("root", None, is_in_dict=True))
         return described
 
-    members = next((part for part in schemas.parts(model["schema"]) if "fields" in part), {"fields": {}})
+    members: _Schema = next((part for part in schemas.parts(model["schema"]) if "fields" in part), {"fields": {}})
     is_model = model["type"] == "model"
     fields = members["fields"] if is_model else {field["name"]: field for field in members["fields"]}
     for name, field in fields.items():

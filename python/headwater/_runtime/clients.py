@@ -53,7 +53,6 @@ class Clients:
 
     def consumer(self, **own: Any) -> Consumer:
         """Returns a consumer of committed records."""
-        own["isolation_level"] = "read_committed"
         return Consumer(self.cluster, **self._connection_only() | own | self._of_consumers)
 
     def _connection_only(self) -> dict[str, Any]:

@@ -31,14 +31,14 @@ _NULL_KEY_HINT = (
     "a primary key cannot be null, so set `dead_letters` to skip such records; if a job writes them, use `fill_null` or"
     " `filter` before its `key_by`"
 )
+_MISFIT_HINT = (
+    'change the type of the column, set `dead_letters` to skip such records, or set `bad_rows = "column"` to store null'
+)
 
 
 @dataclass(kw_only=True)
 class SqlSink(DatabaseConnector, RowSink):
     """Writes records or Debezium's change events to a table, exactly once. Creates the table and adds columns.
-
-    If a value does not fit a column that the sink has created, its field is null, and the columns `__value_error` and
-    `__value_raw` have the reason and the record. With `dead_letters`, the record goes to that topic instead.
 
     It also has the settings of `RowSink`: `value_format`, `key_format`, `envelope` and `schema_registry`.
 
@@ -54,6 +54,9 @@ class SqlSink(DatabaseConnector, RowSink):
             A tombstone is a bad record if the key of an earlier record did not name its row.
         on_unknown_order: what "upsert" does if a key or a truncation needs the order of two partitions, and the times
             of their records do not tell it. "fail" stops the pipeline, and "warn" continues.
+        bad_rows: for a value that does not fit a column that the sink has created. "fail" makes its record a bad one,
+            which stops the pipeline or goes to `dead_letters`. "column" stores null, with the reason and the record in
+            the columns `__value_error` and `__value_raw`.
         replica: writes as PostgreSQL's logical replication does: without checks of foreign keys and deferrable
             constraints, without cascades, and without ordinary triggers. Tables with foreign keys need this.
     """
@@ -62,6 +65,7 @@ class SqlSink(DatabaseConnector, RowSink):
     mode: Literal["append", "upsert"] = "append"
     key: list[str] = field(default_factory=list)
     on_unknown_order: Literal["fail", "warn"] = "fail"
+    bad_rows: Literal["fail", "column"] = "fail"
     replica: bool = False
 
     def __post_init__(self) -> None:
@@ -325,10 +329,10 @@ class SqlSink(DatabaseConnector, RowSink):
         state.has_plain_rows |= any(not row.types for row in written)
 
     def _bad_row(self, row: Row, misfits: Mapping[str, str]) -> Row:
-        """Returns the row without the values that do not fit their columns, unless its record becomes a dead letter."""
+        """Returns the row without the values that do not fit their columns, if the user has chosen that."""
         bad = with_nulls(row, misfits)
-        if self.dead_letters:
-            raise BadRecordError(bad.fields["__value_error"])
+        if self.dead_letters or self.bad_rows == "fail":
+            raise BadRecordError(bad.fields["__value_error"], hint=_MISFIT_HINT)
         for name in misfits:
             self._warn(
                 f"values that do not fit the column `{name}` are null, and `__value_raw` has their records; for"
@@ -341,7 +345,7 @@ class SqlSink(DatabaseConnector, RowSink):
         reason = str(error).partition("\n")[0]
         # A batch skips the earlier versions of its rows, so its parts may have no conflict.
         if len(rows) != 1 or not self._database.is_conflict(error):
-            return BadRecordError(reason)
+            return error if isinstance(error, BadRecordError) else BadRecordError(reason)
         hint = unique_hint(self._database)
         if self._database.violates_foreign_key(error):
             # The first check cannot see the tables behind a view or a trigger.

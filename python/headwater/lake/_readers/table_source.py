@@ -217,7 +217,7 @@ class TableSource(ProjectedSource):
         """Raises a `DataLossError` if `start` names records that the topic has deleted and the table never had."""
         selection = self._selection
         firsts = {at: first for at, first in (state.first_offsets or {}).items() if selection.offsets(at)}
-        expired = {}
+        expired: dict[int, Loss] = {}
         for loss in self._bounds.losses:
             if loss.deleted:
                 at, start, _ = loss.deleted

@@ -120,7 +120,8 @@ def _chosen_schema(schema: object) -> JsonObject | None:
         return None
     if schema == _NOT_STORED:
         return {"kind": "external", "content": None}
-    return {"kind": {str: "text", dict: "object", list: "pair"}.get(type(schema)), "content": schema}
+    kinds: dict[type, str] = {str: "text", dict: "object", list: "pair"}
+    return {"kind": kinds.get(type(schema)), "content": schema}
 
 
 def _current_state(stored: Document) -> JsonObject:

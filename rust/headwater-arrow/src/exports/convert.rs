@@ -87,6 +87,13 @@ fn convert(
     Ok(match (from, to) {
         _ if from == to => array.clone(),
         _ if array.logical_null_count() == array.len() => new_null_array(to, array.len()),
+        // As in a scan, `""` among numbers, booleans or times is null.
+        (DataType::Utf8, _)
+            if (to.is_primitive() || *to == DataType::Boolean)
+                && array.as_string::<i32>().iter().flatten().all(str::is_empty) =>
+        {
+            new_null_array(to, array.len())
+        }
         (DataType::Struct(_), DataType::Struct(fields)) => {
             Arc::new(convert_struct(array.as_struct(), fields, &format!("{name}."), warnings)?)
         }
