@@ -1363,6 +1363,8 @@ class Inference:
         """Up to 8 fields with values that do not fit the columns of `Plan.for_table`."""
     def without_counts(self) -> Inference:
         """Returns a copy that only tells whether there were bad records, so it changes only when the columns do."""
+    def only_of(self, columns: Sequence[str]) -> Inference:
+        """Returns a copy without the fields that these columns leave out, whose names can be data."""
     def to_text(self) -> str: ...
 
 @disjoint_base

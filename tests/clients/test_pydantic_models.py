@@ -161,3 +161,12 @@ def test_binary_data_needs_a_choice(sent):
     with pytest.raises(MisuseError, match=r"(?s)`value` has bytes that are not UTF-8.*ser_json_bytes"):
         sent(Payment(note=b"\xff"))
     assert '"note":"_w=="' in sent(Binary(note=b"\xff"))[0]
+
+
+def test_a_missing_time_of_pandas_is_null(sent):
+    class Visit(Payment):
+        left_at: dt.datetime | None
+
+    [text] = sent(Visit(left_at=pd.NaT))
+    assert text.endswith('"leftAt":null}')
+    assert CARD not in text

@@ -160,3 +160,15 @@ def test_retype_alone_stops_at_the_same_record(directory: Lake) -> None:
     with pytest.raises(CorruptRecordError, match="field `w`"):
         directory.export(retype=True, value_schema="v string, ...")
     assert (directory.column("v"), directory.column("w")) == (["404"], [1])
+
+
+@pytest.mark.parametrize("start", [0, 1], ids=["after the table", "before the table"])
+def test_a_query_with_the_lake_stops_as_the_export_would(broker: Any, topic: str, tmp_path: Path, start: int) -> None:
+    values = ["timeout", 404] if start else [404, "timeout"]
+    with headwater.Producer(broker) as producer:
+        producer.produce_many(topic, [{"v": value} for value in values], partition=0)
+    headwater.export(topic, broker, tmp_path, start={0: start}, end={0: start + 1}, partitions=[0])
+    query = f'SELECT v FROM "{topic}" ORDER BY v'
+    with pytest.raises(CorruptRecordError, match=r'(?s)expected long, got "timeout".*`bad_rows="column"`'):
+        headwater.sql(query, broker, lake=tmp_path)
+    assert headwater.sql(query, broker, lake=tmp_path, bad_rows="column").fetchall() == [(404,), (None,)]

@@ -79,3 +79,12 @@ def test_a_table_has_whole_records_if_columns_names_them(directory: Lake) -> Non
     send(directory, GOOD, BAD["cut off"])
     directory.export(columns=["n", "__value_error", "__value_raw"], bad_rows="column")
     assert directory.column("__value_raw") == [None, BAD["cut off"].encode()]
+
+
+@pytest.mark.parametrize("columns", [["n", "p.a"], ["n", "p.a", "__key"]], ids=" ".join)
+def test_the_names_of_other_fields_are_not_stored(directory: Lake, columns: list[str]) -> None:
+    for n in ("1", "2.5"):
+        send(directory, f'{{"n": {n}, "p": {{"a": {n}, "{CARD}": 1}}, "balances": {{"{CARD}": 5}}, "{CARD}": 1}}')
+        directory.export(columns=columns)
+        check_has_no_card(directory)
+    assert directory.column() == [1, 2.5]

@@ -207,3 +207,17 @@ def test_other_comparisons_of_rows_run(broker: Any, query: str, count: int) -> N
 
 def test_columns_from_an_option_are_compared(broker: Any) -> None:
     assert len(headwater.sql("SELECT DISTINCT * FROM ones WHERE __offset >= 0", broker, include_metadata=True)) == 3
+
+
+@pytest.mark.usefixtures("zone")
+def test_a_date_and_a_local_parameter_need_a_zone_too(broker: Any, topic: str) -> None:
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, {"day": "2024-05-01"}, timestamp=NOON)
+    select = f'SELECT count(*) FROM "{topic}" WHERE '
+    local_noon = [datetime(2024, 5, 1, 8)]
+    for condition, params, name in [("day < current_date", None, "day"), ("__timestamp = ?", local_noon, r"\$1")]:
+        with pytest.raises(QueryError, match=f"`{name}` has no time zone"):
+            headwater.sql(select + condition, broker, params=params)
+        zoned = f"SET TimeZone = 'America/New_York'; {select}{condition}"
+        assert headwater.sql(zoned, broker, params=params).fetchall() == [(1,)]
+    assert headwater.sql(select + "day < ?", broker, params=local_noon).fetchall() == [(1,)]

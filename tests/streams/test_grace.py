@@ -61,3 +61,19 @@ def test_a_record_within_the_grace_counts() -> None:
 def test_deduplication_keeps_a_late_row_that_is_no_copy() -> None:
     rows = events(("a", 61_000, 0), ("b", 0, 0), ("b", 0, 0))
     assert keyed().deduplicate(within="1s").test(rows).equals(rows[:2])
+
+
+@any_operator
+def test_without_a_grace_a_late_timestamp_stops_the_job(operator: Any) -> None:
+    rows = events(("a", 7_200_000, 0), ("a", 0, 0)).with_columns(__timestamp="t")
+
+    def result(**options: Any) -> Any:
+        return operator(streams.Job("test").stream("in", EVENTS, key="k"), **options)
+
+    with pytest.raises(streams.RecordError, match=r"offset 1.* is 2:00:00 behind") as raised:
+        result().test(rows)
+    [grace] = re.findall(r'grace="(\w+)"', raised.value.hint)
+    first_only = result().test(rows[:1])
+    assert result(grace=grace).test(rows).equals(first_only)
+    assert result(late="late").test(rows).equals(first_only)
+    assert len(result(grace="3h").test(rows)) == 2 * len(first_only)

@@ -77,3 +77,16 @@ def test_a_download_with_given_types_stops_at_a_tombstone(broker: Any, topic: st
         assert b"a tombstone" in response.read()
     with urlopen(f"{url}&columns=n,__tombstone") as response:
         assert response.read().count(b"true") == 1
+
+
+def test_a_first_poll_of_only_tombstones_can_be_sent_on(broker: Any, topic: str) -> None:
+    fill(broker, topic, RECORDS)
+    with headwater.Consumer(broker) as consumer, headwater.Producer(broker) as producer:
+        consumer.assign([(topic, 0)])
+        consumer.seek((topic, 0), 2)
+        batch = pa.table(consumer.poll_arrow(timeout=60, value_format="json"))
+        assert "n" not in batch.column_names
+        producer.send_arrow(f"{topic}-copy", batch)
+        with pytest.raises(headwater.errors.MisuseError, match="no column is left for the value"):
+            producer.send_arrow(f"{topic}-copy", pa.table({"__key": ["a", "b"], "__tombstone": [True, False]}))
+    assert [(record.key, record.value) for record in broker.topics[f"{topic}-copy"].head()] == RECORDS[2:]

@@ -61,7 +61,18 @@ def _dump_of_model(cls: type[pydantic.BaseModel], fallback: _Fallback) -> Callab
         return lambda model: _by_alias(model.model_dump_json).encode()
     if cls.model_dump is not pydantic.BaseModel.model_dump:
         return lambda model: pydantic_core.to_json(_by_alias(model.model_dump, mode="json"), inf_nan_mode="null")
-    return lambda model: model.__pydantic_serializer__.to_json(model, by_alias=True, fallback=fallback)
+
+    def dump(model: pydantic.BaseModel) -> bytes:
+        try:
+            return model.__pydantic_serializer__.to_json(model, by_alias=True, fallback=fallback)
+        except pydantic_core.PydanticSerializationError:
+            # Pydantic accepts the missing time of pandas, but cannot write it.
+            missing = [name for name, value in vars(model).items() if type(value).__name__ == "NaTType"]
+            if not missing:
+                raise
+            return dump(model.model_copy(update=dict.fromkeys(missing)))
+
+    return dump
 
 
 def _by_alias(dump: Callable[..., Any], **options: Any) -> Any:

@@ -14,7 +14,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
-from datetime import datetime
 from functools import cache, cached_property, partial
 from itertools import zip_longest
 from typing import Any, NamedTuple
@@ -88,7 +87,7 @@ class Comparisons:
             if isinstance(params, Mapping)
             else enumerate(params if isinstance(params, Sequence) else (), 1)
         )
-        self._instants = {str(name).lower() for name, value in values if isinstance(value, datetime) and value.tzinfo}
+        self._parameters = {str(name).lower(): marks.of_parameter(f"${name}", value) for name, value in values}
 
     def check(self, statement: str) -> None:
         """Raises a `QueryError` for the first wrong comparison. A view is checked where it is used."""
@@ -262,7 +261,7 @@ class Comparisons:
             case {"class": "COLUMN_REF"}:
                 found = scope.find(path_of(node) or ())
             case {"class": "PARAMETER"}:
-                found = INSTANT if node["identifier"].lower() in self._instants else NONE
+                found = self._parameters.get(node["identifier"].lower(), NONE)
             case {"class": "STAR"}:
                 found = union(column.marks for column in self._star(node, scope))
             case {"class": "CAST", "child": child}:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
+from datetime import datetime
 from enum import Enum, auto
 from itertools import combinations
 from typing import Any, NamedTuple
@@ -13,7 +14,7 @@ from headwater.errors import QueryError
 
 
 class Kind(Enum):
-    # A time without a zone, or a value that is computed from one.
+    # A date or a time without a zone, or a value that is computed from one.
     LOCAL = auto()
     # The same for the current time, or another time with a zone.
     INSTANT = auto()
@@ -77,9 +78,15 @@ def of_type(name: str, kind: Any) -> Marks:
         return union(within(inner.lower(), of_type(f"{name}.{inner}", child)) for inner, child in kind.children)
     if kind.id in ("list", "array", "map"):
         return of_type(name, kind.children[1 if kind.id == "map" else 0][1])
-    if not kind.id.startswith("timestamp"):
+    if kind.id != "date" and not kind.id.startswith("timestamp"):
         return NONE
     return INSTANT if "zone" in kind.id or "tz" in kind.id else frozenset({Mark(Kind.LOCAL, name)})
+
+
+def of_parameter(name: str, value: object) -> Marks:
+    if not isinstance(value, datetime):
+        return NONE
+    return INSTANT if value.tzinfo else frozenset({Mark(Kind.LOCAL, name)})
 
 
 def of_text(text: object) -> Marks:

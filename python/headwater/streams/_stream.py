@@ -21,7 +21,7 @@ from headwater.streams._operators.deduplication import Deduplication
 from headwater.streams._operators.groups import Aggregation, Grouping, Reaggregation, Sessions, Subtraction
 from headwater.streams._operators.inputs import Repartition, TableSource
 from headwater.streams._operators.joins import Lookup, UnlimitedJoin, WindowJoin, check_join
-from headwater.streams._operators.node import Node, Output
+from headwater.streams._operators.node import LateRows, Node, Output
 from headwater.streams._operators.outputs import OutputRepartition, Sink, needs_repartition
 from headwater.streams._operators.rows import HIDDEN, column_names, require_columns, require_sortable
 from headwater.streams._operators.store import Store
@@ -210,7 +210,7 @@ class Stream:
                 day can have 23 or 25 hours.
             offset: moves all windows: "6h" for days from 6:00, or "-1d" for weeks from Sunday.
             grace: how long after its end a window still accepts rows, in the event time of their partition.
-                Required if the stream has `time=`; otherwise "0s" by default.
+                Required if the stream has `time=`; otherwise "0s" by default, and a late row stops the job.
             emit: "final" gives one result when the window closes, "updates" one for each batch that changes it.
             late: a topic for rows that missed one or more of their windows. They are counted in any case.
         """
@@ -225,15 +225,16 @@ class Stream:
             raise MisuseError(f"`every` ({every}) exceeds `size` ({size}), so some rows would be in no window")
         _require_time_zone(time_zone)
         self._require_events("window")
+        grace_ms, late_rows = _lateness("window", grace, 0, late, self._node)
         window = TimeWindow(
             size_ms,
             every_ms,
             _offset_ms(offset) % every_ms,
             label=f"window {size} every {every}" if every else f"window {size}",
             is_final=_is_final(emit),
-            grace_ms=_grace_ms("window", grace, 0, self._node),
+            grace_ms=grace_ms,
             time_zone=time_zone,
-            late=late,
+            late=late_rows,
         )
         return Windows(self, window)
 
@@ -251,15 +252,17 @@ class Stream:
             gap: the longest pause in event time between two rows of one session, inclusive.
             grace: how far a row may be behind the newest one of its partition. Within this limit, the order of the
                 rows does not matter. A session closes this long after its end. Required if the stream has `time=`;
-                otherwise `gap` by default.
+                otherwise `gap` by default, and a late row stops the job.
             emit: "final" gives one result when the session closes. "updates" gives one for each batch that changes it,
                 and deletes the result with its earlier bounds.
             late: a topic for the rows that are further behind. They are counted in any case.
         """
         self._require_events("session")
         gap_ms = milliseconds("gap", gap, 1)
-        grace_ms = _grace_ms("session", grace, gap_ms, self._node)
-        window = SessionWindow(gap_ms, label=f"session {gap}", is_final=_is_final(emit), grace_ms=grace_ms, late=late)
+        grace_ms, late_rows = _lateness("session", grace, gap_ms, late, self._node)
+        window = SessionWindow(
+            gap_ms, label=f"session {gap}", is_final=_is_final(emit), grace_ms=grace_ms, late=late_rows
+        )
         return Windows(self, window)
 
     def per_window(self) -> Windows:
@@ -297,7 +300,7 @@ class Stream:
                 a result has the later time of its two rows.
             how: "left" also returns rows without a partner, as soon as none can arrive any more.
             grace: how far a row may be behind the newest one of its partition. Required if a stream has `time=`;
-                otherwise the longer of `within` by default.
+                otherwise the longer of `within` by default, and a late row stops the job.
             late: a topic for the rows of both streams that are further behind. They are counted in any case.
             suffix: added to the names of columns of `other` that this stream has too.
         """
@@ -317,9 +320,16 @@ class Stream:
             return self._then(UnlimitedJoin(name, self._node, other._node, suffix))
         earlier, later = within if isinstance(within, tuple) else (within, within)
         within_ms = milliseconds("within", earlier), milliseconds("within", later)
-        grace_ms = _grace_ms("join", grace, max(within_ms), self._node, other._node)
+        grace_ms, late_rows = _lateness("join", grace, max(within_ms), late, self._node, other._node)
         node = WindowJoin(
-            name, self._node, other._node, how=how, suffix=suffix, within_ms=within_ms, grace_ms=grace_ms, late=late
+            name,
+            self._node,
+            other._node,
+            how=how,
+            suffix=suffix,
+            within_ms=within_ms,
+            grace_ms=grace_ms,
+            late=late_rows,
         )
         return self._then(node)
 
@@ -591,18 +601,20 @@ def _is_final(emit: str) -> bool:
     return emit == "final"
 
 
-def _grace_ms(method: str, grace: Duration | None, default_ms: int, *inputs: Node) -> int:
-    """Reads `grace`. Only the user knows how far the times in the values can be out of order."""
+def _lateness(
+    method: str, grace: Duration | None, default_ms: int, late: str | None, *inputs: Node
+) -> tuple[int, LateRows]:
+    """Reads `grace` and `late`. Only the user knows how far the times in the values can be out of order."""
     if grace is not None:
-        return milliseconds("grace", grace)
+        return milliseconds("grace", grace), LateRows(late)
+    default = f"{default_ms}ms" if default_ms % 1000 else f"{default_ms // 1000}s"
     if any(node.needs_grace for node in inputs):
-        default = f"{default_ms}ms" if default_ms % 1000 else f"{default_ms // 1000}s"
         raise MisuseError(
             f"`{method}` needs a `grace` for a stream with `time=`, because it leaves out rows that arrive too late",
             hint=f'say how late a record can be, as in `grace="5m"`; a job that has run without it continues with '
             f'`grace="{default}"`',
         )
-    return default_ms
+    return default_ms, LateRows(late, None if late else default)
 
 
 def _offset_ms(offset: Duration) -> int:

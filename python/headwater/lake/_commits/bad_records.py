@@ -23,21 +23,27 @@ _ARGUMENTS = {"bad_rows": "column", **dict.fromkeys(["dead_letters", "value_sche
 
 def check_fits(records: ExportPlan, state: State) -> None:
     """Raises a `CorruptRecordError` if a value does not fit its column, and the table only keeps undecodable ones."""
+    if problem := first_misfit(records, state):
+        raise _error(problem, records, state)
+
+
+def first_misfit(records: ExportPlan, state: State) -> str | None:
+    """Describes the first value that does not fit its column, unless the user has accepted such values."""
     reading = state.reading
     if reading.bad_rows is not Unchosen.BAD_ROWS:
-        return
+        return None
     # Inference does not look at the fields with chosen types.
     has_chosen_types = reading.value_schema or reading.key_schema or state.schema.declared_types
     may_have_misfits = has_chosen_types or (records.inference and records.inference.misfits)
     # Without these columns, the decoder itself stops at a bad record.
     if not (may_have_misfits and {*ERROR_COLUMNS} & {*TableColumns(records).names}):
-        return
+        return None
     with waiting(f"records of `{state.topic}`", after=SLOW_SECONDS):
         for rows in records.batches(with_records=True):
             for partition, offset, *_, reason in rows.split_bad()[1]:
                 if reason.startswith(_FIELD_PROBLEM):
-                    problem = f"{state.topic}-{partition}: the record at offset {offset} does not fit the table"
-                    raise _error(f"{problem}: {reason}", records, state)
+                    return f"{state.topic}-{partition}: the record at offset {offset} does not fit the table: {reason}"
+    return None
 
 
 @contextmanager
@@ -65,7 +71,7 @@ def _error(problem: str, records: ExportPlan, state: State) -> CorruptRecordErro
         schema = "`key_schema`"
     elif misfits and state.reading.value_schema is None and all(name.isidentifier() for name in misfits):
         schema = f'`value_schema="{"".join(f"{name} string, " for name in misfits)}..."`'
-    change = f"one export with `retype=True` changes the types, and {schema} lets numbers or times become text"
+    change = f"one export with `retype=True` and {schema} changes the type of the column"
     if has_bad_keys and state.current:
         change = NEW_TABLE_HINT
     keep = '`bad_rows="column"` stores null, and keeps the record in `__value_raw`'

@@ -112,7 +112,10 @@ def _compare_record_types(state: State, records: ExportPlan) -> str | None:
 
 def _inference_after(state: State, records: ExportPlan) -> Inference | None:
     """Returns the inference that a table stores once it has these records."""
-    return records.inference.without_counts() if records.inference else state.schema.inference
+    if not records.inference:
+        return state.schema.inference
+    inference = records.inference.without_counts()
+    return inference.only_of(state.reading.columns or ()) if state.reading.leaves_out_fields else inference
 
 
 def _not_stored(state: State, records: ExportPlan) -> list[str]:

@@ -25,13 +25,14 @@ from headwater._clients.read_options import METADATA, ReadOptions
 from headwater._clients.types import Offsets
 from headwater._display import status_line
 from headwater._display.notebook import note_once
-from headwater._headwater import Loss, Plan, TableColumns, TableRows
+from headwater._headwater import ExportPlan, Loss, Plan, TableColumns, TableRows
 from headwater._runtime.checkpoints import accept, warn_of_loss
 from headwater._sources.names import ACTION, IS_TOMBSTONE, MARKERS, OPTIONAL_COLUMNS, TOMBSTONE
 from headwater._sources.projection import ProjectedSource, Projection, selected
 from headwater._sources.pushdown import ALL, Where, intersect
 from headwater._sources.source import BATCH_ROWS_MAX, TopicSource
-from headwater.errors import BrokerError, MisuseError, StorageError
+from headwater.errors import BrokerError, CorruptRecordError, MisuseError, StorageError
+from headwater.lake._commits.bad_records import first_misfit
 from headwater.lake._commits.evolution import read_next
 from headwater.lake._commits.feed import ERROR_COLUMNS, Feed, overlap
 from headwater.lake._commits.retention import report_missing
@@ -189,6 +190,13 @@ class TableSource(ProjectedSource):
         # Raises an error if the table lacks a column that the bounds need.
         _fields(state.columns, selection.columns)
         plans, whole = self._read_topic(state, ends)
+        for plan in plans:
+            if problem := first_misfit(plan, whole):
+                raise CorruptRecordError(
+                    problem,
+                    hint='`bad_rows="column"` returns null for such values; an export names the ways to store them',
+                    arguments={"bad_rows": "column"},
+                )
         if Flaw.BAD_ROWS in state.flaws or any(plan.inference and plan.inference.misfits for plan in plans):
             warn_about_bad_rows(
                 f"values that cannot be decoded or do not fit the columns of `{table.name}` are null; `__value_error` "
@@ -254,7 +262,7 @@ class TableSource(ProjectedSource):
     ) -> dict[int, int] | None:
         return lowest_values(self._table[0], state, files, column, limits, open_newest=self._open_newest)
 
-    def _read_topic(self, state: State, ends: dict[int, int]) -> tuple[list[Plan], State]:
+    def _read_topic(self, state: State, ends: dict[int, int]) -> tuple[list[ExportPlan], State]:
         """Returns the head if there is one, the tail, and the state of a table that has both."""
         table, _ = self._table
         wanted = self._selection.offsets

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import polars as pl
 
-from headwater.streams._operators.node import Node, Step
+from headwater.streams._operators.node import LateRows, Node, Step
 from headwater.streams._operators.rows import CLOCK, END, TIME, identity
 from headwater.streams._operators.store import ID, UNTIL, Store
 
@@ -44,7 +44,7 @@ class Deduplication(Node):
                 store.add(self._periods(pl.concat([stored, copies], how="diagonal")))
                 # If the clock has jumped ahead, these rows may be dropped although their event times are far apart.
                 behind = copies.filter(pl.col(TIME) + self.span_ms < pl.col(CLOCK))
-                step.output.late(behind.join(kept, on=_ARRIVAL, how="anti"), None)
+                step.output.late(behind.join(kept, on=_ARRIVAL, how="anti"), LateRows())
             else:
                 store.add(self._periods(kept))
             rows = kept[self.empty.columns]

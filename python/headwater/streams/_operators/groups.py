@@ -81,7 +81,7 @@ class Grouping(Node, ABC):
         if window:
             self.span_ms = window.reach_ms + window.delay_ms
             self.delay_ms = window.delay_ms
-            self.topics = [window.late]
+            self.topics = [window.late.topic]
 
     @abstractmethod
     def _store_schemas(self) -> dict[str, pl.Schema]:

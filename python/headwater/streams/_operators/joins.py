@@ -8,7 +8,7 @@ from typing import Literal
 import polars as pl
 
 from headwater.errors import MisuseError
-from headwater.streams._operators.node import Node, Step
+from headwater.streams._operators.node import LateRows, Node, Step
 from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, END, KEY, ORIGIN, TIME, identity
 from headwater.streams._operators.store import BUCKET, ID, UNTIL, with_new_ids
 
@@ -158,7 +158,7 @@ class WindowJoin(StatefulJoin):
         suffix: str,
         within_ms: tuple[int, int],
         grace_ms: int,
-        late: str | None,
+        late: LateRows,
     ) -> None:
         super().__init__(left, right, left.key, how, suffix)
         self._before_ms, self._after_ms = within_ms
@@ -166,7 +166,7 @@ class WindowJoin(StatefulJoin):
         self._late = late
         self.needs_grace = False
         self.name = name
-        self.topics = [late]
+        self.topics = [late.topic]
         self.definition = f"{how} on {left.key} and {right.key} within {within_ms} ms, grace {grace_ms} ms"
         self.span_ms = max(within_ms) + grace_ms + 1
         self.delay_ms = self._after_ms + grace_ms

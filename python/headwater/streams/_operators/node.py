@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import timedelta
 from itertools import chain
+from typing import NamedTuple
 
 import polars as pl
 
@@ -44,6 +46,14 @@ def record_error(rows: pl.DataFrame, hint: str) -> RecordError:
     return error
 
 
+class LateRows(NamedTuple):
+    """What an operator does with late rows, besides counting them."""
+
+    topic: str | None = None
+    # The default of `grace`, if the user has chosen neither that nor a topic. A late row then stops the job.
+    unchosen_grace: str | None = None
+
+
 @dataclass
 class Output:
     """The records of one transaction, by topic. Their columns are arguments of `send_arrow`, or `ORIGIN`."""
@@ -61,20 +71,30 @@ class Output:
         """Writes the visible columns as JSON, unless `columns` has another value."""
         self.records.append((topic, rows.select(*ORIGIN, **_AS_JSON | columns)))
 
-    def late(self, rows: pl.DataFrame, topic: str | None) -> None:
+    def late(self, rows: pl.DataFrame, handling: LateRows) -> None:
         """Reports late rows."""
+        if rows.is_empty():
+            return
+        # If no record has set the clock, the user has closed the windows, with `idle` or `close_windows`.
+        if handling.unchosen_grace and len(overtaken := rows.drop_nulls(CLOCK_OFFSET)):
+            behind = timedelta(milliseconds=overtaken[CLOCK][0] - overtaken[TIME][0])
+            reason = f"its timestamp is {behind} behind that of an earlier record, so the results would leave it out"
+            raise record_error(
+                overtaken.with_columns(pl.lit(reason).alias(REASON)),
+                f'`grace="{handling.unchosen_grace}"` leaves such records out, and `late` keeps them in a topic; to '
+                "include them, pass a longer `grace`, and call `job.reset()`",
+            )
         self.counts["late"] += len(rows)
-        if len(rows):
-            self.late_rows.append(rows.select(TIME, CLOCK, CLOCK_OFFSET, *ORIGIN))
-            if topic:
-                self.write(topic, rows)
+        self.late_rows.append(rows.select(TIME, CLOCK, CLOCK_OFFSET, *ORIGIN))
+        if handling.topic:
+            self.write(handling.topic, rows)
 
-    def on_time(self, rows: pl.DataFrame, grace_ms: int, topic: str | None) -> pl.DataFrame:
+    def on_time(self, rows: pl.DataFrame, grace_ms: int, handling: LateRows) -> pl.DataFrame:
         """Returns the rows that are at most `grace_ms` behind their clock, and reports the others."""
         if rows.is_empty():
             return rows
         is_late = pl.col(TIME) + grace_ms < pl.col(CLOCK)
-        self.late(rows.filter(is_late), topic)
+        self.late(rows.filter(is_late), handling)
         return rows.filter(~is_late)
 
     def reject(self, rows: pl.DataFrame, cause: BaseException | None = None) -> None:

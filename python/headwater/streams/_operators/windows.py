@@ -9,7 +9,7 @@ from typing import cast
 import polars as pl
 
 from headwater.errors import MisuseError
-from headwater.streams._operators.node import Output
+from headwater.streams._operators.node import LateRows, Output
 from headwater.streams._operators.rows import CLOCK, TIME
 from headwater.streams._zones import DAY_MS, Zone, find_zone
 
@@ -37,7 +37,7 @@ class Window(ABC):
     is_final: bool
     grace_ms: int = 0
     time_zone: str = "UTC"
-    late: str | None = field(default=None, repr=False)
+    late: LateRows = field(default=LateRows(), repr=False)
 
     @property
     def delay_ms(self) -> int:

@@ -137,6 +137,7 @@ fn send_in_parts<S: RecordSink>(
             return Ok(sender.sent);
         }
         for batch in &batches {
+            sender.plan.check_has_values(batch)?;
             sender.plan.check_rows(batch, &columns.warnings);
         }
         sender.run(Pass::Check, &batches)?;

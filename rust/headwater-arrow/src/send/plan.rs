@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
-use arrow_array::{Array, ArrayRef, RecordBatch, StructArray, new_empty_array};
+use arrow_array::{Array, ArrayRef, RecordBatch, StructArray, new_empty_array, new_null_array};
 use arrow_buffer::NullBuffer;
 use arrow_schema::{ArrowError, DataType, Field, FieldRef, Schema};
 use headwater_client::RecordHeader;
@@ -114,6 +114,8 @@ enum ValuePlan {
     Bytes(SourceColumn),
     Column(SourceColumn, FieldRef),
     Object(Vec<usize>, FieldRef),
+    /// No column has a field, as in a poll of only tombstones. This is the index of the column that marks them.
+    Tombstones(usize),
 }
 
 /// The columns used for sending.
@@ -180,7 +182,10 @@ impl SendPlan {
         let bad_keys = find("key", &scan_column(KEY_RAW).filter(|_| is_decoded_key), is_bytes, BYTES)?;
         let bad_values = find("value", &scan_column(VALUE_RAW), is_bytes, BYTES)?;
         let json = Json::of_records();
-        let value = value_plan(schema, columns, &json)?;
+        let value = match (value_plan(schema, columns, &json), &tombstone) {
+            (Err(PlanError::NoValue { .. }), Some(markers)) => ValuePlan::Tombstones(markers.index),
+            (value, _) => value?,
+        };
         if let (ValueFormat::Avro(_), ValuePlan::Column(_, field) | ValuePlan::Object(_, field)) =
             (&columns.value_format, &value)
         {
@@ -232,6 +237,15 @@ impl SendPlan {
         })
     }
 
+    /// Fails if a row needs a value, and no column has one.
+    pub(super) fn check_has_values(&self, batch: &RecordBatch) -> Result<(), PlanError> {
+        let ValuePlan::Tombstones(markers) = self.value else { return Ok(()) };
+        match rows_with_values(batch.column(markers)) {
+            Ok(rows) if rows.null_count() == rows.len() => Ok(()),
+            _ => Err(PlanError::NoValue { present: names(batch.schema_ref()) }),
+        }
+    }
+
     /// Warns if the records of a batch will differ from its fields, or from the records that it was read from.
     pub(super) fn check_rows(&self, batch: &RecordBatch, warnings: &Warnings) {
         let ValuePlan::Object(fields, _) = &self.value else { return };
@@ -259,7 +273,7 @@ impl SendPlan {
 
     /// Returns whether the values must be encoded, and are not just bytes.
     pub(super) fn encodes(&self) -> bool {
-        !matches!(self.value, ValuePlan::Bytes(_))
+        !matches!(self.value, ValuePlan::Bytes(_) | ValuePlan::Tombstones(_))
     }
 
     /// Returns false if all values can certainly be written. In Avro, that depends on the registered schemas.
@@ -303,6 +317,9 @@ impl SendPlan {
         };
         Ok(match &self.value {
             ValuePlan::Bytes(source) => ValueColumn::Bytes(BytesColumn::new(batch.column(source.index))?),
+            ValuePlan::Tombstones(_) => {
+                ValueColumn::Bytes(BytesColumn::new(&new_null_array(&DataType::Binary, batch.num_rows()))?)
+            }
             ValuePlan::Column(source, field) => encoded(field, Arc::clone(batch.column(source.index))),
             ValuePlan::Object(indices, field) => {
                 let DataType::Struct(fields) = field.data_type() else {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow_schema::DataType;
 
 use super::error::DecodeError;
-use super::names::column_of_field;
+use super::names::{ALL_FIELDS, column_of_field};
 use super::projection::Column;
 use super::survey::Survey;
 use super::value_schema::ValueSchema;
@@ -200,6 +200,22 @@ impl Inferred {
         copy
     }
 
+    /// Returns a copy that only knows the fields in these `columns`, such as `id`, `address.zip` or `__key.id`. The names
+    /// of other fields can be data, such as email addresses, so a table must not store them.
+    #[must_use]
+    pub fn only_of(&self, columns: &[String]) -> Inferred {
+        let mut copy = self.clone();
+        if !columns.iter().any(|column| column == ALL_FIELDS) {
+            keep_selected(&mut copy.fields, &column_of_field, columns);
+        }
+        // Without a column for the keys, a current state still compares all of their fields.
+        let key = Column::Key.prefixed_name();
+        if columns.iter().any(|column| column.strip_prefix(key).is_some_and(|rest| rest.starts_with('.'))) {
+            keep_selected(&mut copy.key, &|_| key.to_owned(), columns);
+        }
+        copy
+    }
+
     /// Returns whether a record had a value with a field, or a bad one.
     pub fn has_values(&self) -> bool {
         !self.fields.0.is_empty() || self.bad > 0
@@ -256,4 +272,20 @@ impl Inferred {
         });
         [text, json, rounded, encoded, too_many_fields].into_iter().flatten()
     }
+}
+
+/// Removes the fields that no path in `columns` selects. `path_of` returns the path of a field on this level.
+fn keep_selected(fields: &mut FieldShapes, path_of: &dyn Fn(&str) -> String, columns: &[String]) {
+    fields.0.retain(|name, shape| {
+        let path = path_of(name);
+        if columns.contains(&path) {
+            return true;
+        }
+        let parent = format!("{path}.");
+        let has_selected = columns.iter().any(|column| column.starts_with(&parent));
+        if has_selected && let Some(inner) = shape.inner_mut() {
+            keep_selected(inner, &|name| format!("{parent}{name}"), columns);
+        }
+        has_selected
+    });
 }

@@ -66,6 +66,10 @@ impl Inference {
         Inference(self.0.without_counts().into())
     }
 
+    fn only_of(&self, columns: Vec<String>) -> Inference {
+        Inference(self.0.only_of(&columns).into())
+    }
+
     fn to_text(&self) -> String {
         self.0.to_json()
     }
