@@ -29,7 +29,7 @@ def groups_of(admin: hw.Admin, topic: str) -> str | None:
 def server(tmp_path: Path) -> Iterator[Server]:
     """Has a topic `orders` with an expired record, which waits for the group `lake`."""
     with Server(tmp_path, "log.retention.check.interval.ms=100") as server, hw.Admin(server.bootstrap) as admin:
-        admin.create_topic("orders", partitions=1, topic_config={SETTING: "lake"})
+        admin.create_topic("orders", partitions=1, topic_config={SETTING: "lake", "retention.ms": 7 * DAY_MS})
         admin.alter_group_offsets("lake", {("orders", 0): 0})
         warning = "may delete them as soon as the groups in `retention.groups` have read them"
         with pytest.warns(match=warning), hw.Producer(server.bootstrap) as producer:

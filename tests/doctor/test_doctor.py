@@ -161,7 +161,8 @@ def test_a_group_that_falls_behind_retention(server: SecuredServer, address: str
         topics = [{"name": "old", "partitions": [{"partition_index": 0, "committed_offset": offset}]}]
         server.admin.call_until_ok("OffsetCommit", 8, group_id="slow", topics=topics)
 
-    server.create_topic("old")
+    with hw.Admin(address, **login()) as admin:
+        admin.create_topic("old", partitions=1, topic_config={"retention.ms": 7 * DAY_MS})
     server.admin.call_until_ok("FindCoordinator", 3, key="slow")
     with hw.Producer(address, **login()) as producer:
         for age_days in [6, 6, 6, 1]:

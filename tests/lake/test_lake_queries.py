@@ -158,7 +158,8 @@ def test_duckdb_reads_the_files_of_a_default_export(directory: Lake, own_reads: 
 @pytest.mark.parametrize("partition_by", [None, "__timestamp", ["city", "month(day)"]], ids=str)
 @pytest.mark.parametrize("count", [10, pytest.param(60, marks=pytest.mark.slow)])
 def test_random_queries(local: Lake, own_reads: list[str], partition_by: Any, count: int) -> None:
-    compare_random_queries(local, own_reads, count, partition_by=partition_by)
+    # One city is empty text.
+    compare_random_queries(local, own_reads, count, partition_by=partition_by, bad_rows="column")
 
 
 @pytest.mark.filterwarnings("ignore:.*(empty text|NULL|null)")

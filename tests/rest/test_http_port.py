@@ -45,7 +45,7 @@ def test_default_ports_do_not_collide(tmp_path: Path) -> None:
 def test_an_embedded_broker_has_a_port_from_the_first_call_until_it_stops(tmp_path: Path) -> None:
     before = listening_ports()
     broker = headwater.Broker(tmp_path)
-    assert len(listening_ports() - before) == 1
+    assert not listening_ports() - before
     link = broker.console()
     assert link == broker.console() == f"{link.url}/"
     assert len(listening_ports() - before) == 2

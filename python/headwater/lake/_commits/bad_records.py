@@ -55,11 +55,12 @@ def naming_choices(records: ExportPlan, state: State) -> Iterator[None]:
         # A damaged batch names no argument, and the current state has its own choices.
         if not error.arguments or "current_state" in error.arguments:
             raise
-        if "bad_rows" in error.arguments:
-            raise _error(error.message, records, state) from None
-        # All records seem to be bad, so the decoder suggests another format or schema.
         own = _error(error.message, records, state)
-        hint = f"{error.hint}; otherwise, {own.hint}"
+        # The decoder may suggest another format, schema or registry, before it names the choices of a scan.
+        advice = error.hint or ""
+        if "bad_rows" in error.arguments:
+            advice = advice.rpartition("; ")[0]
+        hint = f"{advice}; otherwise, {own.hint}" if advice else own.hint
         raise CorruptRecordError(own.message, error.code, hint=hint, arguments=error.arguments | _ARGUMENTS) from None
 
 
