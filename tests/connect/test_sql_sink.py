@@ -81,7 +81,7 @@ def test_text_does_not_silently_become_another_number(pipeline, sql):
 
 def test_times_in_plain_json_get_columns_that_widen(pipeline, pg):
     first = {"day": "2024-05-01", "at": "2024-05-01T09:00:00+02:00", "fine": "2024-05-01T09:00:00Z"}
-    sink = sink_of(pipeline, pg, mode="append")
+    sink = sink_of(pipeline, pg, mode="append", bad_rows="column")
     pipeline.send((None, first))
     assert pipeline.run(sink).warnings == []
     assert pg("select day - '2024-04-30' from t where at < '2024-05-01 08:00Z'") == [(1,)]
