@@ -1,4 +1,4 @@
-//! Rejects ACLs, users and quotas that a broker would store, but that would never apply to whom they seem to name.
+//! Rejects ACLs, users and quotas that a broker would store, but that would never match the user or host that they name.
 //!
 //! The command line, the HTTP server and Python check what their users create. A restore copies entries as they are,
 //! and deletions are never checked, so that such entries can be removed.
@@ -108,7 +108,7 @@ fn check_principal(principal: &str) -> Result<(), Explanation> {
     check_spaces("principal", principal)
 }
 
-/// Rejects the characters that get into a pasted name, and that nobody sees.
+/// Rejects invisible characters, which can get into a pasted name.
 fn check_spaces(what: &str, name: &str) -> Result<(), Explanation> {
     let is_invisible = |char: char| char.is_control() || matches!(char, '\u{200b}' | '\u{feff}');
     if name.trim() != name || name.contains(is_invisible) {

@@ -1,4 +1,4 @@
-//! A port that has its number at once, and accepts connections only after somebody has asked for that.
+//! A port that has its number at once, and accepts connections only once it is opened.
 //!
 //! The socket is bound, so no other program gets the port, but it does not listen. A forked child cannot make it listen,
 //! because it has closed its copy. It sends a byte to its parent over a pair of sockets instead, and waits until the
