@@ -31,7 +31,8 @@ mod tests {
 
     #[test]
     fn a_word_stays_one_word() {
-        let words = ["workers", "my group", "a;reboot", "$(id)", "a\u{1b}[2J"].map(|word| shell_word(word, "GROUP"));
+        let words =
+            ["workers", "my group", "a;reboot", "$(id)", "a\u{1b}[2J"].map(|word| shell_word(word, "GROUP"));
         assert_eq!(words, ["workers", "'my group'", "'a;reboot'", "'$(id)'", "GROUP"]);
     }
 }
