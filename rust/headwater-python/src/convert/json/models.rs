@@ -242,7 +242,9 @@ struct Member<'a> {
 fn members(json: &[u8]) -> Vec<Member<'_>> {
     let mut members = Vec::with_capacity(16);
     let mut key: &[u8] = &[];
-    let (mut start, mut at, mut depth) = (1, 1, 0_usize);
+    let mut start = 1;
+    let mut at = 1;
+    let mut depth = 0_usize;
     while at < json.len() {
         match json[at] {
             b'"' => {
