@@ -94,14 +94,14 @@ def answer(query: str, target: Any, **options: Any) -> tuple[list[str], list[str
     return result.columns, list(map(str, result.types)), sorted(map(repr, result.fetchall()))
 
 
-def send_events(table: Lake, stage: int, rng: random.Random) -> None:
+def send_events(table: Lake, stage: int, rng: random.Random, blank: str = "") -> None:
     """Sends JSON objects with text keys. Each stage adds fields, and the second one adds headers."""
     with headwater.Producer(table.target) as producer:
         for n in range(20 * stage, 20 * stage + 20):
             value = {
                 "n": n,
                 "x": [0.5, 2, None, float("nan"), 1.5][n % 5],
-                "city": rng.choice(["Oslo", "007", "it's", "", None]) if n else "Oslo",
+                "city": rng.choice(["Oslo", "007", "it's", blank, None]) if n else "Oslo",
                 "day": f"2026-03-0{1 + n % 3}",
                 "u": {"id": n} | ({"name": f"u{n}"} if stage else {}),
                 "tags": [{"a": 1} | ({"b'\"": 2} if stage else {})] * ((n + 1) % 3),
@@ -129,8 +129,10 @@ def random_query(topic: str, rng: random.Random) -> str:
 
 def compare_random_queries(table: Lake, own_reads: list[str], count: int, **export: Any) -> None:
     rng = random.Random(count)
+    # A folder cannot hold empty text.
+    blank = " " if "city" in (export.get("partition_by") or ()) else ""
     for stage in range(3):
-        send_events(table, stage, rng)
+        send_events(table, stage, rng, blank)
         if stage < 2:
             table.export(**export)
     cases = [(f'SELECT {", ".join(COLUMNS)} FROM "{table.topic}"', options) for options in [{}, *OPTIONS]]
@@ -154,12 +156,10 @@ def test_duckdb_reads_the_files_of_a_default_export(directory: Lake, own_reads: 
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:.*empty text")
 @pytest.mark.parametrize("partition_by", [None, "__timestamp", ["city", "month(day)"]], ids=str)
 @pytest.mark.parametrize("count", [10, pytest.param(60, marks=pytest.mark.slow)])
 def test_random_queries(local: Lake, own_reads: list[str], partition_by: Any, count: int) -> None:
-    # One city is empty text.
-    compare_random_queries(local, own_reads, count, partition_by=partition_by, bad_rows="column")
+    compare_random_queries(local, own_reads, count, partition_by=partition_by)
 
 
 @pytest.mark.filterwarnings("ignore:.*(empty text|NULL|null)")
