@@ -314,6 +314,13 @@ impl Controller {
         defect.or_else(|| self.inner.quorum.failure())
     }
 
+    /// If this node leads the metadata quorum, lets another voter take over without an election. Call this before a
+    /// stop, while the nodes can still reach each other.
+    #[boxed]
+    pub async fn hand_over_leadership(&self) {
+        self.inner.quorum.hand_over_leadership().await;
+    }
+
     /// Stops the controller. Waiting operations return [`ProposeError::Stopped`]. Can be called more than once.
     #[boxed]
     pub async fn shutdown(&self) {

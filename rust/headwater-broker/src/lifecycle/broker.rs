@@ -754,6 +754,7 @@ impl BrokerHandle {
         if !has_failed && node.config.flag("controlled.shutdown.enable") {
             replication::learn_high_watermarks(&node.config, &node.partitions).await;
             membership::hand_over(&node.cluster, &node.partitions).await;
+            node.cluster.controller.hand_over_leadership().await;
         }
         node.tasks.stop.cancel();
         for partition in node.partitions.table().topics().flat_map(|topic| topic.online()) {

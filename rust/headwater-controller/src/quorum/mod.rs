@@ -373,7 +373,6 @@ impl Quorum {
     }
 
     pub(crate) async fn shutdown(&self) {
-        self.hand_over_leadership().await;
         // This only fails if openraft has panicked, and then it is stopped as well.
         let _ = self.raft.shutdown().await;
         self.wal.close().await;
