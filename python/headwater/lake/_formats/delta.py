@@ -408,7 +408,13 @@ class _DeltaTransaction(Transaction):
         self.partitioner = SharedPartitioner(table, state, _fields(self._partition_columns, state))
 
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
-        if removed and self._table.metadata["configuration"].get("delta.appendOnly", "").lower() == "true":
+        if state.current and self._is_set("delta.enableChangeDataFeed"):
+            raise MisuseError(
+                f"the change feed of `{self._table.name}` would report unchanged rows, because an export of the "
+                "current state writes no change files",
+                hint="unset its property `delta.enableChangeDataFeed`, and read the changes from the topic",
+            )
+        if removed and self._is_set("delta.appendOnly"):
             raise MisuseError(
                 f"cannot remove files from the append-only table `{self._table.name}`",
                 hint="unset its property `delta.appendOnly`",
@@ -420,6 +426,9 @@ class _DeltaTransaction(Transaction):
             self._table.store.delete(path)
             self._table.store.delete_if_empty(dirname(path))
 
+    def _is_set(self, name: str) -> bool:
+        return str(self._table.metadata.get("configuration", {}).get(name)).lower() == "true"
+
     def _write_entry(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile]) -> None:
         self._table.store.claim(self._table.format)
         now_ms = time.time_ns() // 1_000_000
@@ -427,8 +436,11 @@ class _DeltaTransaction(Transaction):
             operation = "MERGE" if files else "DELETE"
         else:
             operation = "OPTIMIZE" if state == self._table.state else "STREAMING UPDATE"
-        commit_info = {"timestamp": now_ms, "operation": operation, "engineInfo": ENGINE + __version__}
-        actions: list[Action] = [{"commitInfo": commit_info | {"operationParameters": {}}}]
+        commit_info: Action = {"timestamp": now_ms, "operation": operation, "engineInfo": ENGINE + __version__}
+        # Another program's `DELETE` or `MERGE` does not conflict with a commit that only adds rows and has read none.
+        is_blind_append = not (state.current or removed or any(file.replaces for file in files))
+        commit_info |= {"operationParameters": {}, "isBlindAppend": is_blind_append}
+        actions: list[Action] = [{"commitInfo": commit_info}]
         metadata = self._next_metadata(state, now_ms)
         protocol = needed_protocol(self._table.protocol, metadata)
         if protocol != self._table.protocol:

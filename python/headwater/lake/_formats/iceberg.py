@@ -19,6 +19,7 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from itertools import chain, count
 from pathlib import Path
 from typing import IO, Any, cast
@@ -139,8 +140,9 @@ class IcebergTable(SharedTable):
 
     def _read_state(self, table: PyIcebergTable) -> tuple[State | None, bool]:
         """Returns the stored state, and whether its first commit is still to come."""
-        history = list(ancestors_of(table.current_snapshot(), table.metadata))
-        positions = (snapshot.summary[POSITION_PROPERTY] for snapshot in history if snapshot.summary)
+        # Lazy, because pyiceberg searches all snapshots for each parent. Normally, the first one has a position.
+        history = partial(ancestors_of, table.current_snapshot(), table.metadata)
+        positions = (snapshot.summary[POSITION_PROPERTY] for snapshot in history() if snapshot.summary)
         in_history = next(filter(None, positions), None)
         properties = table.properties
         if not (in_history or POSITION_PROPERTY in properties or count_rows(table)):
@@ -154,7 +156,7 @@ class IcebergTable(SharedTable):
         # A rollback keeps the newest columns, and the old files have no values for one whose type has changed.
         if current.value("retypings", int) != self.retypings:
             raise self.unsupported("it was rolled back to a snapshot in which a column had another type")
-        if not (in_history or descends_from(table, history, last.value("snapshot_id", int))):
+        if not (in_history or descends_from(table, list(history()), last.value("snapshot_id", int))):
             self.check_rows(count_rows(table), current.value("rows", int))
         return replace(state, position=Position.from_json(current)), False
 
