@@ -16,20 +16,47 @@ TABLE_CONFIG: Mapping[str, Any] = {
     "min.compaction.lag.ms": 7 * _DAY_MS,
     "delete.retention.ms": 3650 * _DAY_MS,
 }
+# What the smallest clusters of Confluent Cloud allow.
+_HOSTED_LIMITS: Mapping[str, tuple[Callable[[int, int], int], int]] = {
+    "segment.bytes": (max, 50 << 20),
+    "delete.retention.ms": (min, 701 * _DAY_MS),
+    "max.message.bytes": (min, 8 << 20),
+}
 _POLL_SECONDS = 0.02
 Batch = TypeVar("Batch")
 
 
 def ensure_topic(
-    admin: Admin, topic: str, partitions: int | None, config: Mapping[str, Any] | None, *, replicas: int | None = None
+    admin: Admin,
+    topic: str,
+    partitions: int | None,
+    config: Mapping[str, Any] | None,
+    *,
+    chosen: Mapping[str, Any] | None = None,
+    replicas: int | None = None,
 ) -> None:
-    """Creates a topic unless it exists, in which case the permission to create topics is not needed."""
-    try:
-        if topic not in admin.list_topics(internal=True):
-            admin.create_topic(topic, partitions=partitions, replication_factor=replicas, topic_config=config)
-    except BrokerError as error:
-        if error.code != "TOPIC_ALREADY_EXISTS":
-            raise
+    """Creates a topic unless it exists, in which case the permission to create topics is not needed.
+
+    Our `config` yields to the limits of a hosted cluster. The settings that the user has `chosen` never change.
+    """
+
+    def create(ours: Mapping[str, Any]) -> None:
+        settings = {**ours, **(chosen or {})}
+        try:
+            admin.create_topic(topic, partitions=partitions, replication_factor=replicas, topic_config=settings)
+        except BrokerError as error:
+            if error.code == "POLICY_VIOLATION" and (limited := _within_hosted_limits(ours)) != ours:
+                create(limited)
+            elif error.code != "TOPIC_ALREADY_EXISTS":
+                raise
+
+    if topic not in admin.list_topics(internal=True):
+        create(config or {})
+
+
+def _within_hosted_limits(config: Mapping[str, Any]) -> dict[str, Any]:
+    limited = {name: bound(config[name], limit) for name, (bound, limit) in _HOSTED_LIMITS.items() if name in config}
+    return {**config, **limited}
 
 
 def read_to_end(admin: Admin, consumer: Consumer, poll: Callable[..., Batch]) -> Iterator[tuple[Batch, dict[int, int]]]:

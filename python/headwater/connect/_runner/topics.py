@@ -19,7 +19,7 @@ from headwater._runtime.clients import Clients
 from headwater._runtime.topics import ensure_topic, read_to_end
 from headwater._runtime.waits import sleep, waiting
 from headwater.connect._json import dumps
-from headwater.errors import AuthorizationError
+from headwater.errors import AuthorizationError, BrokerError
 
 CLOSE_SECONDS_MAX = 5
 CLUSTER = "an answer from the cluster"
@@ -78,9 +78,15 @@ class Cluster:
     def close(self) -> None:
         self.admin.close()
 
-    def create(self, topic: str, partitions: int | None = 1, config: Mapping[str, Any] = _COMPACTED) -> None:
+    def create(
+        self,
+        topic: str,
+        partitions: int | None = 1,
+        config: Mapping[str, Any] = _COMPACTED,
+        chosen: Mapping[str, Any] | None = None,
+    ) -> None:
         with waiting(CLUSTER):
-            ensure_topic(self.admin, topic, partitions, config)
+            ensure_topic(self.admin, topic, partitions, config, chosen=chosen)
 
     def topics(self) -> list[str]:
         with waiting(CLUSTER):
@@ -137,10 +143,15 @@ class Cluster:
             put(producer, topic, entries)
 
     def lag(self, topic: str, offsets: Mapping[str, int]) -> int | None:
-        """Returns the number of offsets after `offsets`, or None if the topic does not exist."""
-        if not self.has(topic):
-            return None
-        partitions = [(topic, each.partition) for each in self.admin.describe_topic(topic).partitions]
+        """Returns the number of offsets after `offsets`, or None if the user sees no such topic."""
+        # A sink asks every second, so this must not list the topics of the whole cluster.
+        try:
+            with waiting(CLUSTER):
+                partitions = [(topic, each.partition) for each in self.admin.describe_topic(topic).partitions]
+        except BrokerError as error:
+            if error.code in ("UNKNOWN_TOPIC_OR_PARTITION", "TOPIC_AUTHORIZATION_FAILED"):
+                return None
+            raise
         starts = self.admin.list_offsets(partitions, at="earliest")
         ends = self.admin.list_offsets(partitions)
         total = 0

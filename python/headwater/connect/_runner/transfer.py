@@ -123,10 +123,10 @@ class Output:
 
     def _create(self, topic: str, defaults: Mapping[str, Any] | None = None) -> None:
         config = {"max.message.bytes": self._bytes_max + OVERHEAD_BYTES, **(defaults or {})}
-        if topic != self._worker.connector.dead_letters:
+        is_output = topic != self._worker.connector.dead_letters
+        if is_output:
             self._check_for_repeats(topic)
-            config |= self._topic_config
-        self._worker.cluster.create(topic, self._partitions, config)
+        self._worker.cluster.create(topic, self._partitions, config, self._topic_config if is_output else None)
         self._topics.add(topic)
 
     def _table_topic(self, topic: str, has_key: bool) -> bool:
