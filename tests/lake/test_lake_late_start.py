@@ -10,7 +10,7 @@ from typing import Any
 import headwater
 import pyarrow as pa
 import pytest
-from headwater.errors import DataLossError, DataLossWarning
+from headwater.errors import CorruptRecordError, DataLossError, DataLossWarning
 from support.lakes import Lake
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
@@ -131,11 +131,13 @@ def test_a_start_time_before_both_the_table_and_the_topic_is_an_error(directory:
         directory.scan(start=date(2026, 3, 1), end=date(2026, 3, 2))
 
 
-def test_an_earlier_value_that_does_not_fit_is_reported(directory: Lake) -> None:
+def test_an_earlier_value_that_does_not_fit_stops_the_scan(directory: Lake) -> None:
     directory.send([{"x": "timeout"}] * 2 + [{"x": 404}] * 2)
     directory.export(start=1)
+    with pytest.raises(CorruptRecordError, match="does not fit"):
+        directory.scan()
     with pytest.warns(RuntimeWarning, match="do not fit"):
-        assert directory.scan()["x"].to_pylist() == [None, None, 404, 404]
+        assert directory.scan(bad_rows="column")["x"].to_pylist() == [None, None, 404, 404]
 
 
 def test_deleted_rows_do_not_return(directory: Lake) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 from datetime import datetime
-from enum import Enum, auto
+from enum import Enum
 from itertools import combinations
 from typing import Any, NamedTuple
 
@@ -15,11 +15,11 @@ from headwater.errors import QueryError
 
 class Kind(Enum):
     # A date or a time without a zone, or a value that is computed from one.
-    LOCAL = auto()
+    LOCAL = "local"
     # The same for the current time, or another time with a zone.
-    INSTANT = auto()
+    INSTANT = "instant"
     # A column of the record that is only in a star because the statement names it elsewhere.
-    ADDED = auto()
+    ADDED = "added"
 
 
 class Mark(NamedTuple):

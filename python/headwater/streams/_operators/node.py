@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import timedelta
 from itertools import chain
 from typing import NamedTuple
 
@@ -77,7 +76,7 @@ class Output:
             return
         # If no record has set the clock, the user has closed the windows, with `idle` or `close_windows`.
         if handling.unchosen_grace and len(overtaken := rows.drop_nulls(CLOCK_OFFSET)):
-            behind = timedelta(milliseconds=overtaken[CLOCK][0] - overtaken[TIME][0])
+            behind = overtaken.select(pl.duration(milliseconds=pl.col(CLOCK) - pl.col(TIME))).item(0, 0)
             reason = f"its timestamp is {behind} behind that of an earlier record, so the results would leave it out"
             raise record_error(
                 overtaken.with_columns(pl.lit(reason).alias(REASON)),
