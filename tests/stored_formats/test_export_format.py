@@ -1,4 +1,4 @@
-"""What an export stores is what `docs/reference/export-format.md` says, and damage to it is reported."""
+"""What an export stores is what `tools/docs/contributing/export-format.md` says, and damage to it is reported."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from headwater.lake._state.state import FORMAT_VERSION, Current, Flaw, Position,
 from pyiceberg.table import StaticTable
 from support import REPOSITORY
 
-PAGE = (REPOSITORY / "docs/reference/export-format.md").read_text(encoding="utf-8")
+PAGE = (REPOSITORY / "tools/docs/contributing/export-format.md").read_text(encoding="utf-8")
 # The fields whose keys are data, or that another section describes.
 OPEN_FIELDS = {"offsets", "last_records", "declared", "time_types", "content", "inferred", "staged", "state"}
 GROUPS = ["position", "reading", "schema", "partitioning", "current_state"]

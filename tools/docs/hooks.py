@@ -27,8 +27,6 @@ log = logging.getLogger("mkdocs.hooks.headwater")
 
 # Files outside of docs/ and the pages that they become.
 PAGES = {
-    "ARCHITECTURE.md": "architecture.md",
-    "CONTRIBUTING.md": "contributing.md",
     "CHANGELOG.md": "changelog.md",
     "SECURITY.md": "threat-model.md",
     "notebooks/README.md": "course.md",
@@ -82,7 +80,7 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
         if not (ROOT / path).exists():
             log.warning("%s: broken link to %s", source, target)
         if config.repo_url:
-            return f"[{link['text']}]({config.repo_url.rstrip('/')}/blob/main/{path})"
+            return f"[{link['text']}]({config.repo_url.rstrip('/')}/blob/main/{path}{anchor})"
         return link["text"] if path.rstrip("/") in link["text"] else f"{link['text']} (`{path}`)"
 
     # Skip links inside code blocks.

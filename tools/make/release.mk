@@ -18,7 +18,7 @@ windows-compiler:
 	@tools/scripts/quietly rustup target add $(WINDOWS)
 
 # Build time grows with the machine code.
-# Before you raise a limit, read "Builds" in docs/explanations/performance-notes.md.
+# Before you raise a limit, read "Builds" in tools/docs/contributing/performance-notes.md.
 CODE_MB_MAX := 44
 WHEEL_MB_MAX := 25
 

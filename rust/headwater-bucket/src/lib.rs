@@ -1,4 +1,5 @@
-//! Buckets, and the format of the backups in them. `docs/reference/backup-format.md` describes the bytes.
+//! Buckets, and the format of the backups in them.
+//! `tools/docs/contributing/backup-format.md` describes the bytes.
 //!
 //! ```text
 //!  batches ─► ObjectBuilder ─► Writer::upload ─► Object ──────────► Writer::commit ─┐

@@ -1,1 +1,1 @@
-"""What a table stores for later exports. `docs/reference/export-format.md` describes the JSON."""
+"""What a table stores for later exports. `tools/docs/contributing/export-format.md` describes the JSON."""

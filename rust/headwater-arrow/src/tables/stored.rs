@@ -1,6 +1,7 @@
 //! The JSON in which exports store an [`Inferred`], and in which it travels to other processes.
 //!
-//! It is a file format, which `docs/reference/export-format.md` describes, so no name in it comes from a Rust type.
+//! It is a file format, which `tools/docs/contributing/export-format.md` describes, so no name in it
+//! comes from a Rust type.
 
 use std::collections::BTreeSet;
 

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! Without the journal, each round of flushes needs an fsync per partition, and file systems commit their own journal
-//! for each. docs/explanations/performance-notes.md has the measured gain. Writes use direct I/O where possible,
-//! and are padded to whole blocks for it.
+//! for each. tools/docs/contributing/performance-notes.md has the measured gain. Writes use direct I/O
+//! where possible, and are padded to whole blocks for it.
 //!
 //! Only recovery reads the journal. An entry is needed until its bytes are synced in the segment's file, that is, until
 //! the log's recovery point passes it. Before a segment changes in any other way than by appending, its entries must be

@@ -1,5 +1,5 @@
 //! The JSON in which exports and SQL sinks store a [`Lineage`]. It is a file format, which
-//! `docs/reference/export-format.md` describes, so no name in it comes from a Rust type.
+//! `tools/docs/contributing/export-format.md` describes, so no name in it comes from a Rust type.
 
 use std::collections::{BTreeMap, BTreeSet};
 
