@@ -23,6 +23,7 @@ validation:
 
 hooks:
   - hooks.py
+  - llms.py
 
 theme:
   name: material
