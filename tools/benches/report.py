@@ -5,7 +5,7 @@
     python tools/benches/report.py --render                only draws the stored results again
 
 Each part stores its results in tools/benches/data/, with the commit and the machine. A part that fails keeps its
-earlier results, and the others continue. Every table and plot says where its figures come from.
+earlier results, and the others continue. The page shows the rows that a user needs, and says where they come from.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import sys
 import tempfile
 from html import escape
 from pathlib import Path
-from statistics import median
+from statistics import median, mode
 from typing import NamedTuple
 
 from compare_apache_kafka import COLD, COLD_NOTE, REPOSITORY, machine
@@ -54,22 +54,22 @@ class Headline(NamedTuple):
 KAFKA = "Apache Kafka"
 KAFKA_TOOLS = "compare_apache_kafka.py --rounds 3 --warm-up-seconds 480"
 PARTS = {
-    "load": Part("produce_load.py --warm-up-seconds 120", plotted="records/s"),
-    "syncs": Part("syncs.py", "latency|(48 writers|batches|partition|bulk): records/s"),
-    "one-node": Part(f"{KAFKA_TOOLS} --size 0.4", "^(?!round).*(records/s$|s/GB)|^round.*(average|99)|start|at rest"),
+    "load": Part("produce_load.py --warm-up-seconds 120", "records/s|latency", "records/s"),
+    "syncs": Part("syncs.py", "one writer: latency|48 writers: latency, syncs|bulk: records/s"),
+    "one-node": Part(f"{KAFKA_TOOLS} --size 0.4", "^(?!round).*records/s$|1000 B.*s/GB|^round.*average|start|memory"),
     "three-nodes": Part(f"{KAFKA_TOOLS} --size 0.2 --nodes 3 --only produce", "records/s|start|memory"),
     "nodes": Part("nodes.py"),
-    "storage": Part("storage.py"),
+    "storage": Part("storage.py", "^(?!after filling)"),
     "failover": Part("compare_apache_kafka.py --rounds 2 --nodes 3 --only failures", "acknowledgements"),
     "clients": Part(
         "compare_python_clients.py --records 2000000", "100 B:|100 B, flush fsync, 16 |dicts", "consume|produce"
     ),
     "decoding": Part("decoding.py --confluent-records 100000"),
-    "tables": Part("tables.py --rounds 3"),
-    "untidy": Part("tables.py --untidy --rounds 2", "^(varying order|labels of|mixed types|.*zstd)"),
+    "tables": Part("tables.py --rounds 3", ", 1 partition,"),
+    "untidy": Part("tables.py --untidy --rounds 2", "^(varying order|labels of|mixed types|.*zstd).*GROUP BY"),
     "questions": Part("tables.py --questions"),
     "sending": Part("tables.py --rounds 5 --send"),
-    "binary-formats": Part("binary_formats.py"),
+    "binary-formats": Part("binary_formats.py", "from a file"),
     "tpch": Part("tpch_json.py"),
     "spark": Part(
         "spark.py --records 5000000 --value-bytes 100 --repeat 2 --servers headwater --sources headwater kafka"
@@ -98,6 +98,8 @@ OVERVIEW = {
     "tables": "^flat JSON, 1 p.*(BY|Arrow)",
 }
 OVERVIEW_CAPTIONS = {"one-node": "start, memory", "load": "writes", "tables": "tables"}
+#: The columns that only help to optimize. The stored results have them, and the page does not.
+DIAGNOSTICS = ("busy cores", "% on one thread")
 #: The contestants that need a warm-up.
 JVMS = (KAFKA, KAFKA_FSYNC, "MirrorMaker 2")
 #: These come first, in this order, so that servers with the same guarantee are neighbours.
@@ -153,16 +155,18 @@ def is_measured(name: str) -> bool:
 def load(name: str, pattern: str) -> tuple[str, list[Row]]:
     """Returns where the results of a part come from, and the rows whose title matches."""
     header, *lines = map(json.loads, (RESULTS / f"{name}.jsonl").read_text().splitlines())
+    for line in lines:
+        line["values"] = {column: rounds for column, rounds in line["values"].items() if column not in DIAGNOSTICS}
     return header["source"], [row for line in lines if re.search(pattern, (row := Row(**line)).title)]
 
 
 def contestants(rows: list[Row]) -> list[str]:
-    """Returns the names of the columns: Headwater first, shares last, and sizes such as `12 nodes` by their number."""
+    """Returns the names of the columns: Headwater first, and sizes such as `12 nodes` by their number."""
 
-    def order(name: str) -> tuple[int, bool, float, str]:
+    def order(name: str) -> tuple[int, float, str]:
         size = float(name.split(maxsplit=1)[0].replace(",", "")) if name[0].isdigit() else 0
         rank = list(COLORS).index(name) if name in COLORS else len(COLORS)
-        return rank, name[0] == "%", size, name
+        return rank, size, name
 
     return sorted({name for row in rows for name in row.values}, key=order)
 
@@ -216,9 +220,7 @@ def overview() -> str:
         source, found = load(name, pattern)
         sources.setdefault(source, []).append(OVERVIEW_CAPTIONS[name])
         for row in found:
-            values = {
-                server: rounds for server, rounds in row.values.items() if not server.startswith(("disk", "busy", "% "))
-            }
+            values = {server: rounds for server, rounds in row.values.items() if not server.startswith("disk")}
             rows.append(row._replace(values=values, workload="produce, " * (name == "load") + row.workload))
     captions = [f"{', '.join(what).capitalize()}: " * (len(sources) > 1) + source for source, what in sources.items()]
     return plot(rows, captions)
@@ -258,13 +260,16 @@ def render() -> dict[Path, str]:
     """Returns the content of the page and of each plot."""
     page = PAGE.read_text()
     files = {PLOTS / "overview.svg": overview()}
-    page = with_block(page, "summary", summary())
+    usual_source = mode(load(name, "")[0] for name in PARTS if is_measured(name))
+    page = with_block(page, "summary", [*summary(), f"<small>Unless a table names another: {usual_source}</small>"])
     for name, part in PARTS.items():
         if not is_measured(name):
             page = with_block(page, name, ["*No results have been recorded yet.*"])
             continue
         source, rows = load(name, part.shown)
-        blocks = [table(rows), f"<small>{' '.join([source, *notes(rows)])}</small>"]
+        blocks = [table(rows)]
+        if remarks := [source] * (source != usual_source) + notes(rows):
+            blocks.append(f"<small>{' '.join(remarks)}</small>")
         if part.plotted:
             files[PLOTS / f"{name}.svg"] = plot([row for row in rows if re.search(part.plotted, row.title)], [source])
             blocks.insert(0, f"![The rates of the following table as bars](../assets/performance/{name}.svg)")

@@ -56,7 +56,8 @@ class Workload(NamedTuple):
     options: str
 
 
-#: docs/explanations/performance.md describes the workloads.
+#: docs/explanations/performance.md describes those that it shows. With pauses, a writer waits for up to 100 ms before
+#: each request.
 WORKLOADS = {
     "one writer": Workload(1, f"--connections=1 {SMALL}"),
     "48 writers": Workload(6, f"--connections=8 --separate {SMALL}"),

@@ -4,7 +4,8 @@ Both sides start without a schema, so each time includes inference. The file and
 has no reader for Avro without a download, so there it reads the same rows as JSON.
 
 Aims on two cores: 1.5 times DuckDB's speed, and 1.2 times for Parquet. At least 1.7 busy cores. Under 15 % of the CPU
-time on one thread outside the pool, which bounds the gain from more cores.
+time on one thread outside the pool, which bounds the gain from more cores: 10 % allow at most ten times the speed of
+one core.
 
 With `--untidy`, no uncompressed shape should be slower than DuckDB, and the median should be 1.5 times as fast.
 Compressed batches may add the time to decompress them once. With `--questions`, a topic that is ten times as large
