@@ -224,7 +224,6 @@ nav:
   - Explanations:
       - Guarantees: explanations/guarantees.md
       - Production readiness: explanations/production.md
-      - Design decisions: explanations/design-decisions.md
       - Durability: explanations/durability.md
       - Replication and failover: explanations/replication.md
       - How copies work: explanations/copies.md
