@@ -1,4 +1,4 @@
-//! Takes recovery points that split no transaction. `docs/explanations/recovery-points.md` has the argument.
+//! Takes recovery points that split no transaction. `docs/explanations/recovery-points.md` has the guarantee.
 //!
 //! ```text
 //!   pause commits, and wait for those in progress ─▶ read groups ─▶ read log ends ─▶ resume ─▶ check the leaders
@@ -6,6 +6,14 @@
 //!
 //! The node that has the request sends each step to all leaders, and waits for them before the next one. Nothing is
 //! stored. If a pause has expired or a leader has changed, the attempt fails, so no clock needs to be right.
+//!
+//! A transaction has commit markers only after its coordinator has decided to commit. The last two steps confirm that
+//! every decision was made before the pause or after it:
+//!
+//! - Before: the first step has waited until its markers were replicated, so the point has its group offsets, records
+//!   and markers. It can only have read the results of earlier decisions, so the point has those too.
+//! - After: no marker existed during the reads. Its group offsets were not visible, and its records in the point belong
+//!   to an open transaction, which the recovery aborts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
