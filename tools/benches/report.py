@@ -58,9 +58,12 @@ PARTS = {
     "syncs": Part("syncs.py", "one writer: latency|48 writers: latency, syncs|bulk: records/s"),
     "one-node": Part(f"{KAFKA_TOOLS} --size 0.4", "^(?!round).*records/s$|1000 B.*s/GB|^round.*average|start|memory"),
     "three-nodes": Part(f"{KAFKA_TOOLS} --size 0.2 --nodes 3 --only produce", "records/s|start|memory"),
-    "nodes": Part("nodes.py"),
+    "nodes": Part("nodes.py", "^(?!a node: CPU)"),
     "storage": Part("storage.py", "^(?!after filling)"),
-    "failover": Part("compare_apache_kafka.py --rounds 2 --nodes 3 --only failures", "acknowledgements"),
+    "failover": Part(
+        "compare_apache_kafka.py --rounds 2 --nodes 3 --only failures",
+        "(librdkafka|of a leader, Java client): time without",
+    ),
     "clients": Part(
         "compare_python_clients.py --records 2000000", "100 B:|100 B, flush fsync, 16 |dicts", "consume|produce"
     ),
