@@ -23,6 +23,7 @@ validation:
 
 hooks:
   - hooks.py
+  - llms.py
 
 theme:
   name: material
@@ -215,8 +216,6 @@ nav:
       - The consumer protocol: reference/consumer-protocol.md
       - Budgets: reference/budgets.md
       - Exported tables: reference/export.md
-      - The format of an export: reference/export-format.md
-      - The format of a backup: reference/backup-format.md
       - Stores: reference/stores.md
       - Platforms: reference/platforms.md
       - Damage and repairs: reference/recovery.md
@@ -225,20 +224,15 @@ nav:
   - Explanations:
       - Guarantees: explanations/guarantees.md
       - Production readiness: explanations/production.md
-      - Design decisions: explanations/design-decisions.md
       - Durability: explanations/durability.md
       - Replication and failover: explanations/replication.md
       - How copies work: explanations/copies.md
       - Share groups: explanations/share-groups.md
       - Recovery points: explanations/recovery-points.md
       - Threat model: threat-model.md
-      - Simulation: explanations/simulation.md
       - Compared with Kafka and Redpanda: explanations/comparison.md
       - What does not work yet: explanations/limits.md
       - Performance: explanations/performance.md
   - Project:
       - The course: course.md
-      - Contributing: contributing.md
-      - Architecture: architecture.md
-      - Performance notes: explanations/performance-notes.md
       - Changelog: changelog.md
