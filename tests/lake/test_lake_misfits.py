@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 from typing import Any
 
@@ -172,3 +173,23 @@ def test_a_query_with_the_lake_stops_as_the_export_would(broker: Any, topic: str
     with pytest.raises(CorruptRecordError, match=r'(?s)expected long, got "timeout".*`bad_rows="column"`'):
         headwater.sql(query, broker, lake=tmp_path)
     assert headwater.sql(query, broker, lake=tmp_path, bad_rows="column").fetchall() == [(404,), (None,)]
+
+
+@pytest.mark.parametrize(
+    "row",
+    [
+        lambda v: {"dep time": v},
+        lambda v: {"Sepal.Length": v},
+        lambda v: {"o": {"m": v, "other": 1}, "p": v},
+    ],
+    ids=["space", "dot", "struct"],
+)
+def test_the_hint_has_the_schema_for_other_names(directory: Lake, row: Any) -> None:
+    directory.send([row(404)])
+    directory.export()
+    directory.send([row("timeout")])
+    with pytest.raises(CorruptRecordError) as stop:
+        directory.export()
+    [schema] = re.findall(r'value_schema="(.*?)"', stop.value.hint)
+    directory.export(retype=True, value_schema=schema)
+    assert directory.read().select(list(row(0))).to_pylist() == [row("404"), row("timeout")]

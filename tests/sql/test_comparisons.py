@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 import headwater
+import numpy as np
 import pyarrow as pa
 import pytest
 from headwater.errors import QueryError
@@ -17,6 +18,7 @@ from headwater.errors import QueryError
 pytestmark = pytest.mark.strict_warnings
 
 NOON = datetime(2024, 5, 1, 12, tzinfo=UTC)
+LOCAL_NOON = datetime(2024, 5, 1, 8)
 FRAME = {"frame": pa.table({"n": [1]})}
 
 
@@ -214,10 +216,21 @@ def test_a_date_and_a_local_parameter_need_a_zone_too(broker: Any, topic: str) -
     with headwater.Producer(broker) as producer:
         producer.produce(topic, {"day": "2024-05-01"}, timestamp=NOON)
     select = f'SELECT count(*) FROM "{topic}" WHERE '
-    local_noon = [datetime(2024, 5, 1, 8)]
+    local_noon = [LOCAL_NOON]
     for condition, params, name in [("day < current_date", None, "day"), ("__timestamp = ?", local_noon, r"\$1")]:
         with pytest.raises(QueryError, match=f"`{name}` has no time zone"):
             headwater.sql(select + condition, broker, params=params)
         zoned = f"SET TimeZone = 'America/New_York'; {select}{condition}"
         assert headwater.sql(zoned, broker, params=params).fetchall() == [(1,)]
     assert headwater.sql(select + "day < ?", broker, params=local_noon).fetchall() == [(1,)]
+
+
+@pytest.mark.usefixtures("zone")
+@pytest.mark.parametrize(
+    ("condition", "value"),
+    [("zoned > ?", NOON.date()), ("zoned > ?", np.datetime64("2024-05-01T08:00")), ("zoned = any(?)", [LOCAL_NOON])],
+    ids=["date", "numpy", "list"],
+)
+def test_other_parameters_without_a_zone(broker: Any, condition: str, value: Any) -> None:
+    with pytest.raises(QueryError, match=r"`\$1` has no time zone"):
+        headwater.sql(f"FROM visits WHERE {condition}", broker, params=[value])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from datetime import datetime
+from datetime import date
 from enum import Enum
 from itertools import combinations
 from typing import Any, NamedTuple
@@ -84,9 +84,11 @@ def of_type(name: str, kind: Any) -> Marks:
 
 
 def of_parameter(name: str, value: object) -> Marks:
-    if not isinstance(value, datetime):
+    if isinstance(value, list | tuple):
+        return union(of_parameter(name, each) for each in value[:1])
+    if not (isinstance(value, date) or type(value).__name__ == "datetime64"):
         return NONE
-    return INSTANT if value.tzinfo else frozenset({Mark(Kind.LOCAL, name)})
+    return INSTANT if getattr(value, "tzinfo", None) else frozenset({Mark(Kind.LOCAL, name)})
 
 
 def of_text(text: object) -> Marks:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
 from headwater._headwater import ExportPlan, TableColumns
@@ -13,6 +13,7 @@ from headwater.lake._state.reading import Unchosen
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import SLOW_SECONDS
 from headwater.lake._tables.columns import DATA_KEYS_HINT, NEW_TABLE_HINT
+from headwater.lake._tables.table import quoted
 
 # How the reason of a bad row begins if its record was decoded. See `types/problems.rs` in `headwater-arrow`.
 _FIELD_PROBLEM = "field `"
@@ -66,12 +67,12 @@ def naming_choices(records: ExportPlan, state: State) -> Iterator[None]:
 
 def _error(problem: str, records: ExportPlan, state: State) -> CorruptRecordError:
     misfits = records.inference.misfits if records.inference else []
-    schema = "`value_schema`"
+    schema = "the new type in `value_schema`"
     has_bad_keys = any(name.startswith(state.record.key) for name in misfits)
     if has_bad_keys:
-        schema = "`key_schema`"
-    elif misfits and state.reading.value_schema is None and all(name.isidentifier() for name in misfits):
-        schema = f'`value_schema="{"".join(f"{name} string, " for name in misfits)}..."`'
+        schema = "the new type in `key_schema`"
+    elif misfits and state.reading.value_schema is None and (fields := _as_text(misfits, state.fields.types())):
+        schema = f'`value_schema="{fields}"`'
     change = f"one export with `retype=True` and {schema} changes the type of the column"
     if has_bad_keys and state.current:
         change = NEW_TABLE_HINT
@@ -87,3 +88,21 @@ def _error(problem: str, records: ExportPlan, state: State) -> CorruptRecordErro
     if records.inference and records.inference.has_data_keys:
         hint += DATA_KEYS_HINT
     return CorruptRecordError(problem, hint=hint, arguments=_ARGUMENTS)
+
+
+def _as_text(paths: Sequence[str], types: Mapping[tuple[str, ...], str], parent: tuple[str, ...] = ()) -> str | None:
+    """Returns a partial schema in which the fields with these paths are text; None if one is inside a list or a map."""
+    inner: dict[str, list[str]] = {}
+    for path in paths:
+        name, _, rest = (path, "", "") if (*parent, path) in types else path.partition(".")
+        inner.setdefault(name, []).append(rest)
+    fields = []
+    for name, rests in inner.items():
+        kind = "string"
+        if all(rests):
+            members = types.get((*parent, name)) == "struct" and _as_text(rests, types, (*parent, name))
+            if not members:
+                return None
+            kind = f"struct<{members}>"
+        fields.append(f"{name if name.isidentifier() else quoted(name)} {kind}")
+    return ", ".join([*fields, "..."])

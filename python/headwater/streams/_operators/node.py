@@ -81,7 +81,7 @@ class Output:
             raise record_error(
                 overtaken.with_columns(pl.lit(reason).alias(REASON)),
                 f'`grace="{handling.unchosen_grace}"` leaves such records out, and `late` keeps them in a topic; to '
-                "include them, pass a longer `grace`, and call `job.reset()`",
+                "include them, pass a longer `grace`, call `job.reset()`, and delete the output topic",
             )
         self.counts["late"] += len(rows)
         self.late_rows.append(rows.select(TIME, CLOCK, CLOCK_OFFSET, *ORIGIN))
