@@ -15,6 +15,7 @@ from unittest.mock import patch
 import deltalake
 import headwater
 import polars as pl
+import psutil
 import pyarrow as pa
 import pytest
 import requests
@@ -302,3 +303,13 @@ def test_a_table_of_bytes_has_no_types_to_change(directory: Lake) -> None:
     export_in_runs(directory, [{}], value_format="bytes")
     with pytest.raises(MisuseError, match="has bytes"):
         directory.export(value_format="bytes", retype=True)
+
+
+@pytest.mark.linux("the list of open files")
+@pytest.mark.parametrize(("value", "kind"), [("x", "long"), (1500, "duration[ns]")])
+def test_the_error_of_a_retype_keeps_no_file_open(directory: Lake, value: object, kind: str) -> None:
+    directory.send([{"v": value}])
+    directory.export()
+    with pytest.raises(MisuseError) as raised:
+        directory.export(value_schema=f"v {kind}, ...", retype=True)
+    assert [file.path for file in psutil.Process().open_files() if directory.to in file.path] == [], raised.value

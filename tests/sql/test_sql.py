@@ -259,7 +259,8 @@ def test_a_field_is_not_taken_for_an_alias_or_a_clock(broker: Any, topic: str) -
     )
     assert rows(f'SELECT n AS total FROM "{topic}" WHERE total = 5 LIMIT 1', broker) == [(50,)]
     assert rows(f"""SELECT count(*) FROM "{topic}" WHERE "current_date" < '2021-01-01'""", broker) == [(100,)]
-    assert rows(f'SELECT count(*) FROM "{topic}" WHERE __timestamp > current_date + 2', broker) == [(100,)]
+    query = f"""SET TimeZone = 'UTC'; SELECT count(*) FROM "{topic}" WHERE __timestamp > current_date + 2"""
+    assert rows(query, broker) == [(100,)]
 
 
 @pytest.mark.long

@@ -41,6 +41,7 @@ SMALL_BATCH_ROWS = 8192
 THREADS_MAX = 256
 # How often a statement is run if an export keeps replacing the files that it reads.
 RUNS_MAX = 10
+_HALF_YEAR_SECONDS = 182 * 86_400
 
 
 @accepts(TableOptions)
@@ -146,7 +147,7 @@ class Session:
         self._lake_of: dict[str, Lake] = {}
         self.has_read_json = False
         # Outside UTC, a time without a zone can be local or UTC, until the user sets a zone.
-        self._needs_zone = bool(time.timezone or time.altzone)
+        self._needs_zone = _is_outside_utc()
         self.connection = _connect(self.engine, options.threads)
         self._views = Views(self.connection, tables)
         for name in tables.keys() - self._scans.keys():
@@ -250,6 +251,12 @@ class Session:
         source = source_of(table or open_scan(name, self._shared, replace(options, **own)))
         source.pin()
         return source
+
+
+def _is_outside_utc() -> bool:
+    """Looks at both halves of the year. `time.altzone` would not do, because Windows also has one for UTC."""
+    now = time.time()
+    return any(time.localtime(moment).tm_gmtoff for moment in (now, now + _HALF_YEAR_SECONDS))
 
 
 def _connect(engine: Any, threads: object) -> duckdb.DuckDBPyConnection:

@@ -5,7 +5,8 @@ The new files, the new types and the same offsets are one commit, so a kill leav
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
+from contextlib import closing
 from dataclasses import replace
 from itertools import chain
 
@@ -51,12 +52,15 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     check_new_columns(table.state, state, after)
 
     def converted(file: DataFile) -> Iterator[tuple[TableRows, TableRows]]:
-        return ((rows, retyping.rows(migration.rows(rows))) for rows in _read(table, file, state))
+        # Otherwise the traceback of an error would keep the file open, and Windows would not let a retry delete it.
+        with closing(_read(table, file, state)) as batches:
+            for rows in batches:
+                yield rows, retyping.rows(migration.rows(rows))
 
     def repairs_rows(file: DataFile) -> bool:
         return any(new.count_bad() < old.count_bad() for old, new in converted(file))
 
-    def new_rows() -> Iterator[TableRows]:
+    def new_rows() -> Generator[TableRows]:
         for file in files:
             for _, rows in converted(file):
                 yield rows
@@ -69,7 +73,8 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     if files or after != table.state:
         with committing(table, after, encoding, replaces_files=kind.replaces_files) as commit:
             commit.removed += files
-            commit.append(new_rows())
+            with closing(new_rows()) as batches:
+                commit.append(batches)
         after = commit.state_to_store()
 
     types = [f"`{'.'.join(path)}` from {old} to {new}" for path, old, new in changed]
@@ -87,7 +92,7 @@ def _has_bad_rows(table: Table, file: DataFile, state: State) -> bool:
     return bool(errors) and any(rows.count_bad() for rows in _read(table, file, state, errors))
 
 
-def _read(table: Table, file: DataFile, state: State, names: list[str] | None = None) -> Iterator[TableRows]:
+def _read(table: Table, file: DataFile, state: State, names: list[str] | None = None) -> Generator[TableRows]:
     """Yields the rows of a file with the names and types of `state.fields`, or with some of these."""
     fields = state.fields
     if names is not None:
