@@ -77,12 +77,13 @@ fn the_metadata_can_change_at_once_after_the_leader_of_the_quorum_has_stopped() 
             cluster.create_topic().await;
             wait_for_voters(&admin(&env, &cluster), |voters| voters.len() == 3).await;
             let leader = quorum_leader(&env, &cluster).await;
-            let began = tokio::time::Instant::now();
+            let began = env.now();
             cluster.shut_down(leader).await;
             let mut client = Client::memory(cluster.broker((leader + 1) % 3)).await;
             let answer = client.call(&topic_request("after", 1, &[]), 7).await;
             assert_eq!(ErrorCode::from_wire(answer.topics[0].error_code), ErrorCode::None);
-            assert!(began.elapsed() < Duration::from_millis(500), "{:?}", began.elapsed());
+            let waited = env.now() - began;
+            assert!(waited < Duration::from_millis(500), "{waited:?}");
         });
     }
 }
