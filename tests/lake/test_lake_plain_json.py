@@ -56,7 +56,7 @@ def test_a_value_that_does_not_fit_leaves_its_column_alone(local: Lake) -> None:
     kept = list(map(Path.read_bytes, Path(local.to).rglob("part-*.parquet")))
     local.send([new | {"nested": new | {"added": 1}, "price": 8}, {"price": 9}])
     with pytest.warns(RuntimeWarning, match="do not fit the columns .* are null"):
-        with_tail = local.scan()
+        with_tail = local.scan(bad_rows="column")
     with pytest.warns(RuntimeWarning, match="(?s)do not fit the table's columns: 1; .*`boolean`.*retype"):
         assert local.export(bad_rows="column").bad_rows == 1
     with pytest.warns(RuntimeWarning, match="do not fit the columns .* are null"):
