@@ -113,7 +113,10 @@ def run_page(
         for process in background:
             process.kill()
             process.wait()
-        # A page may leave its objects open, as an interactive session does.
+        # A page may leave its replays running and its objects open, as an interactive session does.
+        at_exit = sys.modules.get("headwater._clients.at_exit")
+        for replay in list(at_exit.senders) if at_exit else ():
+            replay.stop()
         for value in reversed(variables.values()):
             if type(value).__module__.startswith("headwater"):
                 end = getattr(value, "close", None) or getattr(value, "stop", None)
