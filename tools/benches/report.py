@@ -55,7 +55,7 @@ KAFKA = "Apache Kafka"
 KAFKA_TOOLS = "compare_apache_kafka.py --rounds 3 --warm-up-seconds 480"
 PARTS = {
     "load": Part("produce_load.py --warm-up-seconds 120", "records/s|latency", "records/s"),
-    "syncs": Part("syncs.py", "one writer: latency|48 writers: latency, syncs|bulk: records/s"),
+    "syncs": Part("syncs.py", "one writer: latency|48 writers: latency, syncs|one node, bulk: records/s"),
     "one-node": Part(f"{KAFKA_TOOLS} --size 0.4", "^(?!round).*records/s$|1000 B.*s/GB|^round.*average|start|memory"),
     "three-nodes": Part(f"{KAFKA_TOOLS} --size 0.2 --nodes 3 --only produce", "records/s|start|memory"),
     "nodes": Part("nodes.py", "^(?!a node: CPU)"),
@@ -68,11 +68,11 @@ PARTS = {
         "compare_python_clients.py --records 2000000", "100 B:|100 B, flush fsync, 16 |dicts", "consume|produce"
     ),
     "decoding": Part("decoding.py --confluent-records 100000"),
-    "tables": Part("tables.py --rounds 3", ", 1 partition,"),
+    "tables": Part("tables.py --rounds 3", "^flat JSON, 1 partition,|, 1 partition, GROUP BY"),
     "untidy": Part("tables.py --untidy --rounds 2", "^(varying order|labels of|mixed types|.*zstd).*GROUP BY"),
     "questions": Part("tables.py --questions"),
     "sending": Part("tables.py --rounds 5 --send"),
-    "binary-formats": Part("binary_formats.py", "from a file"),
+    "binary-formats": Part("binary_formats.py", "^flat.*from a file"),
     "tpch": Part("tpch_json.py"),
     "spark": Part(
         "spark.py --records 5000000 --value-bytes 100 --repeat 2 --servers headwater --sources headwater kafka"
@@ -102,7 +102,7 @@ OVERVIEW = {
 }
 OVERVIEW_CAPTIONS = {"one-node": "start, memory", "load": "writes", "tables": "tables"}
 #: The columns that only help to optimize. The stored results have them, and the page does not.
-DIAGNOSTICS = ("busy cores", "% on one thread")
+DIAGNOSTICS = ("busy cores", "% on one thread", "disk, overwriting")
 #: The contestants that need a warm-up.
 JVMS = (KAFKA, KAFKA_FSYNC, "MirrorMaker 2")
 #: These come first, in this order, so that servers with the same guarantee are neighbours.
