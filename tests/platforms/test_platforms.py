@@ -29,7 +29,7 @@ def test_isolate_says_that_it_needs_linux(monkeypatch: pytest.MonkeyPatch) -> No
         assert cluster.nodes[0].state == "running"
 
 
-def test_all_dependencies_are_optional_and_the_extra_all_only_lacks_the_clouds() -> None:
+def test_all_dependencies_are_optional_and_the_extra_all_only_lacks_the_logins() -> None:
     needed = list(map(Requirement, requires("headwater")))
 
     def installed_by(extra: str) -> set[str]:
@@ -38,8 +38,10 @@ def test_all_dependencies_are_optional_and_the_extra_all_only_lacks_the_clouds()
 
     assert installed_by("") == set()
     everything = {one.name: one.specifier for one in map(Requirement, installed_by("all"))}
-    of_clouds = {Requirement(one).name for cloud in ("aws", "azure", "google") for one in installed_by(cloud)}
-    for one in (one for one in needed if one.name not in of_clouds):
+    logins = ("aws", "azure", "google", "kerberos")
+    of_logins = {Requirement(one).name for login in logins for one in installed_by(login)}
+    assert of_logins.isdisjoint(everything)
+    for one in (one for one in needed if one.name not in of_logins):
         # One feature may work with an older version than another.
         [lowest] = [bound.version for bound in everything[one.name] if bound.operator == ">="] or ["0"]
         assert lowest in one.specifier, one
