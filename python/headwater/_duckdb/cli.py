@@ -20,7 +20,7 @@ from headwater._duckdb.query import RESULT
 from headwater._duckdb.script import split_script, statements
 from headwater._duckdb.session import Session
 from headwater._headwater import TableRows, escape_formulas, sync_path
-from headwater._process.commands import cluster_to_read, with_flags
+from headwater._process.commands import cluster_to_read, print_error
 from headwater._process.platforms import END_OF_INPUT
 from headwater._sources.names import RAW
 from headwater._terminal import printable
@@ -51,6 +51,7 @@ def main(
     format: str | None = None,
     to: str | None = None,
     exact_text: bool = False,
+    json: bool = False,
     data: str | None = None,
     backup: str | None = None,
     at: str | None = None,
@@ -74,7 +75,7 @@ def main(
     for name, value in topic_option:
         _set_topic_option(session, name, value)
     if has_prompt:
-        _prompt(session, format, exact_text)
+        _prompt(session, format, exact_text, json)
         return 0
     script = statements(sys.stdin.read() if query is None else query)
     is_one_file = to or format == "parquet"
@@ -177,7 +178,7 @@ def _without_formulas(csv: Path) -> Path:
     return copy
 
 
-def _prompt(session: Session, format: str, exact_text: bool) -> None:
+def _prompt(session: Session, format: str, exact_text: bool, json: bool) -> None:
     with contextlib.suppress(ImportError):
         # Gives `input` editing and a history.
         importlib.import_module("readline")
@@ -210,4 +211,4 @@ def _prompt(session: Session, format: str, exact_text: bool) -> None:
             print("\ninterrupted", file=sys.stderr)
         except HeadwaterError as error:
             unfinished = ""
-            print(f"error: {with_flags(error)}", file=sys.stderr)
+            print_error(error, json)

@@ -39,13 +39,30 @@ def run(module: str, arguments: str) -> int:
     warnings.simplefilter("default", RuntimeWarning)
     warnings.showwarning = lambda message, *_, **__: print(f"warning: {with_flags(message)}", file=sys.stderr)
     given = {name: value for name, value in json.loads(arguments).items() if value is not None}
+    as_json = given.get("json", False)
     try:
         return int(importlib.import_module(module).main(**given))
     except KeyboardInterrupt:
         return INTERRUPTED
     except (HeadwaterError, OSError, ImportError) as error:
-        print(f"error: {with_flags(error)}", file=sys.stderr)
+        print_error(error, as_json)
         return USAGE if isinstance(error, ConfigError | MisuseError) else FAILED
+    except Exception as error:
+        if not as_json:
+            raise
+        print_error(f"{type(error).__name__}: {error}", as_json, hint="run it without `--json` to see the traceback")
+        return FAILED
+
+
+def print_error(error: object, as_json: bool, hint: str | None = None) -> None:
+    """Prints an error in the formats of `print_error` in the Rust tool."""
+    if not as_json:
+        print(f"error: {with_flags(error)}", file=sys.stderr)
+        return
+    message = with_flags(error)
+    if "\nhint: " in message:
+        message, hint = message.split("\nhint: ", 1)
+    print(json.dumps({"error": message, "hint": hint}, separators=(",", ":")), file=sys.stderr)
 
 
 def cluster_to_read(
