@@ -20,11 +20,10 @@ from headwater._arguments.mistakes import explained
 from headwater._clients import at_exit
 from headwater._clients.types import ClusterLike
 from headwater._dataframes import conversion
-from headwater._display import html, notebook
+from headwater._display import html, notebook, status_line
 from headwater._headwater import Producer, report_loss
 from headwater._live.view import STOP_SECONDS, TIMEOUT_MS, BackgroundThread, CellDisplay, Picture
 from headwater._process.extras import require
-from headwater._runtime.progress_bars import Display
 from headwater._runtime.waits import Stopped
 from headwater.errors import HeadwaterError, MisuseError, TimedOutError
 
@@ -178,16 +177,16 @@ class Replay:
             HeadwaterError: a row could not be sent.
         """
         deadline = math.inf if timeout is None else clock.monotonic() + seconds("timeout", timeout)
-        terminal = Display[Any](self._topic, not notebook.is_notebook())
         try:
             while not self._thread.ended.is_set():
                 left = deadline - clock.monotonic()
                 if left <= 0:
                     raise TimedOutError(f"the replay has sent {self.sent:,} of {self.total:,} rows, and continues")
-                terminal.show(_Line(self._progress()))
+                if not notebook.is_notebook():
+                    status_line.terminal.show(f"{self._topic}: {self._progress()}")
                 self._thread.ended.wait(min(left, PICTURE_SECONDS))
         finally:
-            terminal.finish(succeeded=True)
+            status_line.terminal.clear()
         if self._error:
             at_exit.senders.pop(self, None)
             raise self._error
@@ -324,13 +323,6 @@ class Replay:
 
     def __repr__(self) -> str:
         return self._display.text()
-
-
-class _Line(str):
-    __slots__ = ()
-
-    def _line(self) -> str:
-        return self
 
 
 def _duration(left: float) -> str:

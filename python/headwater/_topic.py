@@ -10,13 +10,13 @@ import heapq
 import operator
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from difflib import get_close_matches
 from functools import partial
 from os import PathLike
 from typing import TYPE_CHECKING, Any, Unpack
 
 from headwater._arguments.durations import Duration, seconds
 from headwater._arguments.mistakes import explained
+from headwater._arguments.spelling import nearest
 from headwater._clients.read_options import ReadOptions, ScanOptions, accepts
 from headwater._clients.types import (
     ClusterLike,
@@ -96,7 +96,7 @@ class Topic:
         """
         ranges = {p.partition: (p.start, p.end) for p in self.partitions}
         found = self._read(ranges, _at_least_zero(n))
-        return self._records(list(heapq.merge(*found, key=_TIMESTAMP))[:n])
+        return self._records(list(heapq.merge(*(found[number] for number in sorted(found)), key=_TIMESTAMP))[:n])
 
     @explained
     def tail(self, n: int = 10) -> Records:
@@ -107,8 +107,7 @@ class Topic:
 
         Merges the last records of all partitions by timestamp, like `head`.
         """
-        _at_least_zero(n)
-        last = [self._last(partition, n) for partition in self.partitions]
+        last = self._last(_at_least_zero(n))
         # The merge runs backwards. Reverse the partitions too, so that the lower one ends up first on a tie.
         backwards = heapq.merge(*(found[::-1] for found in reversed(last)), key=_TIMESTAMP, reverse=True)
         newest = list(backwards)[:n]
@@ -148,20 +147,20 @@ class Topic:
         topic_monitor = monitor.TopicMonitor(self.name, cluster, self._config, partitions, chosen)
         return view.LiveView(lambda: picture.draw(topic_monitor.poll()), rest, topic_monitor.close)._start()
 
-    def _last(self, partition: PartitionOffsets, n: int) -> list[Record]:
-        """Returns the last `n` records of a partition; reads further back while gaps leave too few."""
+    def _last(self, n: int) -> list[list[Record]]:
+        """Returns the last `n` records of each partition; reads further back where gaps leave too few."""
+        last: dict[int, list[Record]] = {}
+        unfinished = self.partitions
         width = n
-        while True:
-            start = max(partition.end - width, partition.start)
-            found = self._read({partition.partition: (start, partition.end)}, width)
-            records = found[0] if found else []
-            if len(records) >= n or start == partition.start:
-                return records[len(records) - n :] if len(records) > n else records
+        while unfinished and n:
+            ranges = {p.partition: (max(p.end - width, p.start), p.end) for p in unfinished}
+            last |= self._read(ranges, width)
+            unfinished = [p for p in unfinished if len(last.get(p.partition, ())) < n and p.end - width > p.start]
             width *= 4
+        return [last[number][-n:] for number in sorted(last)]
 
-    def _read(self, ranges: dict[int, tuple[int, int]], limit: int) -> list[list[Record]]:
-        found = read_records(self.name, self.cluster, ranges, limit, self._config)
-        return [found[number] for number in sorted(found)]
+    def _read(self, ranges: dict[int, tuple[int, int]], limit: int) -> dict[int, list[Record]]:
+        return read_records(self.name, self.cluster, ranges, limit, self._config)
 
     @accepts(ScanOptions)
     def scan(self, **options: Unpack[ScanOptions]) -> Scan:
@@ -280,8 +279,8 @@ class Topics(Mapping[str, Topic]):
         if name in self._names:
             return Topic(name, self._cluster, config=self._config)
         if isinstance(name, str):
-            similar = get_close_matches(name, self._names, 1)
-            hint = f", did you mean {similar[0]!r}?" if similar else "; Admin.create_topic() creates one"
+            similar = nearest(name, self._names)
+            hint = f", did you mean {similar!r}?" if similar else "; Admin.create_topic() creates one"
             raise KeyError(f"there is no topic {name!r}{hint}")
         raise KeyError(f"topics are looked up by name, not by {name!r}; use list(topics) for an index")
 

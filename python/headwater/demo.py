@@ -28,6 +28,7 @@ import pyarrow.dataset
 
 import headwater
 from headwater import lake
+from headwater._display.status_line import terminal
 from headwater._process.platforms import use_utf8
 from headwater.lake._formats.detection import open_table
 
@@ -122,19 +123,11 @@ class Progress:
     def __init__(self, label: str, total: int) -> None:
         self.label = label
         self.total = total
-        self.shown = sys.stderr.isatty()
 
     def at(self, count: int) -> None:
         """Draws the bar for `count` of `total` records."""
-        if self.shown:
-            done = self.WIDTH * count // max(self.total, 1)
-            bar = "█" * done + "░" * (self.WIDTH - done)
-            print(f"\r  {self.label:<28} {bar} {count:>9,}", end="", file=sys.stderr, flush=True)
-
-    def end(self) -> None:
-        """Clears the line."""
-        if self.shown:
-            print("\r\033[K", end="", file=sys.stderr, flush=True)
+        done = self.WIDTH * count // max(self.total, 1)
+        terminal.show(f"  {self.label:<28} {'█' * done}{'░' * (self.WIDTH - done)} {count:>9,}")
 
 
 def step(label: str, total: int, size: int, work: Callable[[Progress], object]) -> None:
@@ -143,7 +136,7 @@ def step(label: str, total: int, size: int, work: Callable[[Progress], object]) 
     began = time.perf_counter()
     work(progress)
     seconds = time.perf_counter() - began
-    progress.end()
+    terminal.clear()
     print(f"  {label:<28} {total:>9,} records {total / seconds:>12,.0f} records/s {size / seconds / 1e6:>8,.0f} MB/s")
 
 

@@ -8,11 +8,11 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ContextDecorator, contextmanager, suppress
-from difflib import get_close_matches
 from typing import Any
 
 from headwater._arguments.durations import Duration, seconds
 from headwater._arguments.mistakes import explained
+from headwater._arguments.spelling import nearest
 from headwater._clients.types import ClusterLike, Records
 from headwater._faults.faults import OBSERVER_ID, Faults
 from headwater._headwater import Admin, Consumer, Record
@@ -150,7 +150,7 @@ def _read_to_end(consumer: Consumer, topic: str, timeout: float) -> Iterator[Rec
 def _likely_reason(admin: Admin, topic: str, read: int, count: int) -> str:
     topics = admin.list_topics(internal=True)
     if topic not in topics:
-        similar = "".join(f" (did you mean `{name}`?)" for name in get_close_matches(topic, topics, 1))
+        similar = f" (did you mean `{name}`?)" if (name := nearest(topic, topics)) else ""
         return f"the topic does not exist{similar}: check the name, and the address that the producer uses"
     partitions = [(topic, one.partition) for one in admin.describe_topic(topic).partitions]
     ends = admin.list_offsets(partitions)

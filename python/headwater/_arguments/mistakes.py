@@ -11,6 +11,7 @@ import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, ParamSpec, TypeVar
 
+from headwater._arguments.spelling import nearest
 from headwater._headwater import Admin, Broker
 from headwater.errors import MisuseError
 
@@ -176,11 +177,8 @@ def _public_names(module: str) -> list[str]:
 
 def _similar(name: str, known: Collection[str]) -> str | None:
     """Returns the known name with nearly the same letters, or else the first one that has `name` at one of its ends."""
-    from difflib import get_close_matches
-
-    longer = [each for each in known if each.endswith(name) or each.startswith(name)]
-    matches = get_close_matches(name, known, 1, 0.75) or longer
-    return matches[0] if matches else None
+    longer = (each for each in known if each.endswith(name) or each.startswith(name))
+    return nearest(name, known) or next(longer, None)
 
 
 def _listed(names: Sequence[str]) -> str:

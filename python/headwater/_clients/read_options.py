@@ -11,7 +11,6 @@ import functools
 import inspect
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
-from difflib import get_close_matches
 from enum import IntEnum
 from os import PathLike
 from types import EllipsisType
@@ -20,6 +19,7 @@ from typing import Any, Literal, ParamSpec, Protocol, TypeAlias, TypedDict, Type
 from headwater._arguments.durations import Duration
 from headwater._arguments.mistakes import explained
 from headwater._arguments.schemas import is_avro
+from headwater._arguments.spelling import nearest
 from headwater._clients.types import Position
 from headwater.errors import MisuseError
 
@@ -257,8 +257,8 @@ def _unknown_option(name: str, known: set[str], function: str) -> MisuseError:
         hint = _HINTS_FOR_FOREIGN_NAMES[name]
     elif name in ScanOptions.__annotations__:
         hint = "it only applies to other readers, such as `headwater.scan`"
-    elif similar := get_close_matches(name, known, 1, 0.75):
-        hint = f"did you mean `{similar[0]}`?"
+    elif similar := nearest(name, known):
+        hint = f"did you mean `{similar}`?"
     else:
         hint = f"the help of `{function}` lists the options"
     return MisuseError(f"unknown option `{name}`", hint=hint)

@@ -1,7 +1,8 @@
-"""Shows the progress of long reads as one status line, in a terminal or below a notebook's cell.
+"""Shows progress as one line, in a terminal or below a notebook's cell.
 
-The line is shared by the whole process, because other libraries read our scans in their own threads. It appears
-after two seconds, and is removed at the end. Jobs, pipelines and exporters use `_runtime/progress_bars.py`.
+Reads (`task`, `Meter`) share a line in the whole process, because other libraries read our scans in their own threads.
+It appears after two seconds, and is removed at the end. A job, an export or a copy (`Display`) has a line of its own,
+which appears at once. Jupyter shows that one as a bar, and keeps it.
 """
 
 from __future__ import annotations
@@ -14,10 +15,11 @@ import time
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from typing import Any
+from typing import Any, Generic, Protocol, TypeVar
 
-from headwater._display import notebook
+from headwater._display import html, notebook
 from headwater._terminal import printable
+from headwater.errors import MisuseError
 
 SILENT_SECONDS = 2.0
 # A read that still needs this long says how to narrow it.
@@ -35,62 +37,70 @@ def is_hidden() -> bool:
     return not notebook.shows_progress()
 
 
-def overwrite_line(text: str) -> None:
-    """Replaces the current line of the terminal, and leaves the cursor at its start."""
-    # A line that wraps could not be overwritten.
-    text = printable(text)[: shutil.get_terminal_size().columns - 1]
-    print(f"\x1b[K{text}", end="\r", file=sys.stderr, flush=True)
+class _Terminal:
+    """The last line of the terminal."""
+
+    def __init__(self) -> None:
+        self._has_text = False
+
+    def show(self, text: str) -> bool:
+        """Replaces the line, and leaves the cursor at its start. Returns False if stderr is no terminal."""
+        if sys.stderr is None or not sys.stderr.isatty():
+            return False
+        self._has_text = bool(text)
+        # A line that wraps could not be overwritten.
+        text = printable(text)[: shutil.get_terminal_size().columns - 1]
+        print(f"\x1b[K{text}", end="\r", file=sys.stderr, flush=True)
+        return True
+
+    def clear(self, _: object = None) -> bool:
+        """Makes room for other output. As a filter of notes, it lets each one pass."""
+        if self._has_text:
+            self._has_text = False
+            with suppress(OSError, ValueError):
+                self.show("")
+        return True
 
 
-class _StatusLine:
-    """The line of this process.
+terminal = _Terminal()
+
+
+class _Line:
+    """A text that is replaced in place: in Jupyter, in marimo or in the terminal.
 
     It has no lock, which could deadlock because a read can also end in a destructor. A race between threads only
     affects one picture.
     """
 
-    def __init__(self) -> None:
-        # When each of the running tasks has begun.
-        self.tasks: list[float] = []
-        # The read that has reported last.
-        self.meter: Meter | None = None
-        self._drawn_at = -_REDRAW_SECONDS
-        self._is_on_terminal = False
+    def __init__(self, prefix: str = "") -> None:
+        self._prefix = prefix
         self._display_id: str | None = None
         self._spinner: Any = None
         self._spinning = ExitStack()
+        self._is_on_terminal = False
 
-    def draw(self, began: float, describe: Callable[[], str]) -> None:
-        """Shows the text, unless the work is too young or the last picture too recent."""
-        now = time.monotonic()
-        if now - min([began, *self.tasks]) < SILENT_SECONDS or now - self._drawn_at < _REDRAW_SECONDS:
-            return
-        # A closed stream is no reason for a read to fail.
+    def show(self, text: str, markup: str | None = None) -> bool:
+        """Returns whether there is a place for the text. Jupyter shows `markup` instead, if there is any."""
+        # A closed stream is no reason for the work to fail.
         with suppress(OSError, ValueError):
-            if self._show(describe()):
-                self._drawn_at = now
-
-    def _show(self, text: str) -> bool:
-        if (shell := notebook.shell()) is not None:
-            is_update = self._display_id is not None
-            self._display_id = self._display_id or uuid.uuid4().hex
-            bundle = notebook.small_print(text)
-            shell.display_pub.publish(bundle, transient={"display_id": self._display_id}, update=is_update)
-        elif (marimo := notebook.marimo()) is not None:
-            if not self._spinner:
-                self._spinner = self._spinning.enter_context(marimo.status.spinner(subtitle=text))
-            self._spinner.update(subtitle=text)
-        elif sys.stderr is not None and sys.stderr.isatty():
-            self._is_on_terminal = True
-            overwrite_line(f"headwater: {text}")
-        else:
-            return False
-        return True
+            if (shell := notebook.shell()) is not None:
+                is_update = self._display_id is not None
+                self._display_id = self._display_id or uuid.uuid4().hex
+                bundle = {"text/plain": text, "text/html": markup} if markup else notebook.small_print(text)
+                shell.display_pub.publish(bundle, transient={"display_id": self._display_id}, update=is_update)
+                return True
+            if (marimo := notebook.marimo()) is not None:
+                if not self._spinner:
+                    self._spinner = self._spinning.enter_context(marimo.status.spinner(subtitle=text))
+                self._spinner.update(subtitle=text)
+                return True
+            self._is_on_terminal = terminal.show(self._prefix + text)
+            return self._is_on_terminal
+        return False
 
     def remove(self) -> None:
         display_id = self._display_id
         self._display_id = None
-        self._drawn_at = -_REDRAW_SECONDS
         with suppress(OSError, ValueError):
             if display_id and (shell := notebook.shell()) is not None:
                 empty = {"text/plain": "", "text/html": ""}
@@ -99,19 +109,36 @@ class _StatusLine:
             if self._spinner and notebook.marimo() is not None:
                 self._spinner = None
                 self._spinning.close()
-        self.make_room()
-
-    def make_room(self, _: object = None) -> bool:
-        """Clears the line of the terminal. As a filter of notes, it lets each one pass."""
         if self._is_on_terminal:
             self._is_on_terminal = False
-            with suppress(OSError, ValueError):
-                overwrite_line("")
-        return True
+            terminal.clear()
 
 
-_line = _StatusLine()
-logging.getLogger("headwater.notes").addFilter(_line.make_room)
+class _LineOfReads(_Line):
+    """The line that all reads of this process share."""
+
+    def __init__(self) -> None:
+        super().__init__("headwater: ")
+        # When each of the running tasks has begun.
+        self.tasks: list[float] = []
+        # The read that has reported last.
+        self.meter: Meter | None = None
+        self._drawn_at = -_REDRAW_SECONDS
+
+    def draw(self, began: float, describe: Callable[[], str]) -> None:
+        """Shows the text, unless the work is too young or the last picture too recent."""
+        now = time.monotonic()
+        is_due = now - min([began, *self.tasks]) >= SILENT_SECONDS and now - self._drawn_at >= _REDRAW_SECONDS
+        if is_due and self.show(describe()):
+            self._drawn_at = now
+
+    def remove(self) -> None:
+        self._drawn_at = -_REDRAW_SECONDS
+        super().remove()
+
+
+_line = _LineOfReads()
+logging.getLogger("headwater.notes").addFilter(terminal.clear)
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_line.tasks.clear)
 
@@ -189,6 +216,56 @@ class Meter:
         if not self._share or elapsed < SILENT_SECONDS:
             return None
         return elapsed * (1 - self._share) / self._share
+
+
+class Report(Protocol):
+    """The progress of a job, of pipelines, of an exporter or of a copy at one moment."""
+
+    def _counts(self) -> tuple[int, int]:
+        """Returns the records that are done, and their expected total."""
+
+    def _line(self) -> str:
+        """Returns one line for a terminal."""
+
+
+R = TypeVar("R", bound=Report)
+
+
+class Display(Generic[R]):
+    """Shows each new report, or passes it to the user's function. `requested` is the argument `progress`."""
+
+    def __init__(self, label: str, requested: bool | Callable[[R], object]) -> None:
+        if not isinstance(requested, bool) and not callable(requested):
+            raise MisuseError(f"`progress` expects True, False or a function, got {type(requested).__name__}")
+        self._label = label
+        self._requested = requested
+        self._line = _Line()
+        self._began = time.monotonic()
+        self._shown: R | None = None
+
+    def show(self, report: R) -> None:
+        if report == self._shown:
+            return
+        self._shown = report
+        if callable(self._requested):
+            self._requested(report)
+        elif self._requested:
+            self._draw(report)
+
+    def finish(self, *, succeeded: bool) -> None:
+        if self._requested is True and self._shown is not None and notebook.shell() is not None:
+            self._draw(self._shown, f"in {time.monotonic() - self._began:.1f} s" if succeeded else "stopped")
+        else:
+            self._line.remove()
+
+    def _draw(self, report: R, outcome: str | None = None) -> None:
+        bar = None
+        if notebook.shell() is not None:
+            done, total = report._counts()
+            seconds = time.monotonic() - self._began
+            rate = f"{done / seconds:,.0f}/s" if seconds > 0 else ""
+            bar = html.labelled_progress(self._label, done, total, outcome or rate)
+        self._line.show(f"{self._label}: {report._line()}", bar)
 
 
 def _duration(seconds: float) -> str:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 import shlex
-from difflib import get_close_matches
 from itertools import pairwise
 
+from headwater._arguments.spelling import nearest
 from headwater._duckdb.query import STATE
 from headwater._duckdb.script import keyword, tokens, words
 from headwater.errors import QueryError
@@ -103,7 +103,7 @@ def _hint(message: str, text: str, topics: list[str]) -> str | None:
         return next((hint for pattern, hint in _HINTS.items() if re.search(pattern, message)), None)
     given = words(text)
     for word in given:
-        similar = get_close_matches(word, topics, 1, 0.8)
-        if similar and similar[0] not in given:
-            return f"did you mean the topic `{similar[0]}`?"
+        similar = nearest(word, topics, similarity_min=0.8)
+        if similar and similar not in given:
+            return f"did you mean the topic `{similar}`?"
     return '`SHOW TABLES` lists the topics; in Python, pass a DataFrame as `tables={"name": frame}`'

@@ -16,7 +16,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 from headwater._arguments.durations import Duration, seconds
-from headwater._runtime.progress_bars import Display, R
+from headwater._display.status_line import Display, R
 from headwater._runtime.waits import SILENT_SECONDS_MAX
 from headwater._runtime.worker import Goal, Worker
 from headwater.errors import ClosedError, DataLossError, TimedOutError

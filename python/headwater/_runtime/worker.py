@@ -35,6 +35,11 @@ def is_temporary(error: BaseException) -> bool:
     return isinstance(error, TimeoutError | ConnectionError) or (isinstance(error, HeadwaterError) and error.retriable)
 
 
+def backoff_seconds(earlier_failures: int) -> float:
+    """Returns the pause after a failure. It doubles with each earlier one in a row, up to a limit."""
+    return min(BACKOFF_SECONDS_MIN * 2.0 ** min(earlier_failures, 16), BACKOFF_SECONDS_MAX)
+
+
 class Worker(ABC):
     """Runs `attempt` in a thread until `stop` is called or an error is not temporary. It can be started only once.
 
@@ -62,7 +67,6 @@ class Worker(ABC):
         # Whether a caller is waiting who will raise `error`, so that it need not be logged.
         self.is_watched = False
         self._failures = 0
-        self._backoff_seconds = BACKOFF_SECONDS_MIN
         self._wake = threading.Condition()
 
     @abstractmethod
@@ -109,7 +113,6 @@ class Worker(ABC):
         """Records progress, so that the next failure counts as the first."""
         self.state = "running"
         self._failures = 0
-        self._backoff_seconds = BACKOFF_SECONDS_MIN
 
     def pause(self, seconds: float) -> None:
         """Sleeps, but wakes up for `stop` and for a goal."""
@@ -140,12 +143,12 @@ class Worker(ABC):
             except Exception as error:
                 if not self.is_temporary(error) or (self.retries is not None and self._failures >= self.retries):
                     raise
+                pause = backoff_seconds(self._failures)
                 self._failures += 1
                 self.state = "retrying"
                 self.on_retry(error)
-                self.log.warning("%s: retrying in %.1f s: %s", self.name, self._backoff_seconds, self.describe(error))
-                self.stopping.wait(self._backoff_seconds)
-                self._backoff_seconds = min(2 * self._backoff_seconds, BACKOFF_SECONDS_MAX)
+                self.log.warning("%s: retrying in %.1f s: %s", self.name, pause, self.describe(error))
+                self.stopping.wait(pause)
 
     def _stop_at_exit(self) -> None:
         self.stop()

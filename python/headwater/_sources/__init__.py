@@ -15,7 +15,6 @@ limits inference to the records that a query selects and a sample, and `look` to
 - `projection.py`: the base of the sources that build their rows with pyarrow.
 - `pushdown.py`: turns the condition of a query into partitions, offsets and times.
 - `preview.py`: decodes a few records for a notebook.
-- `options.py`: the options that all readers share.
 - `resuming.py`: where a job or a sink continues.
 - `changes.py`: reduces records to the last change of each key.
 """
