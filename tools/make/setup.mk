@@ -10,7 +10,7 @@ external-setup: | $(PY)
 	@tools/scripts/need java mvn go npm micromamba
 	@$(MAKE) $(TOGETHER) build-rust-tests external-programs
 	@$(MAKE) --silent .venv/dev.stamp
-external-programs: .venv/spark.stamp go-clients programs .cache/axe.min.js s3-server spark-jars
+external-programs: .venv/spark.stamp .venv/kerberos.stamp go-clients programs .cache/axe.min.js s3-server spark-jars
 platform-setup: .venv/tools.stamp .venv/release-tools.stamp .venv/dev.stamp .cache/aarch64.stamp .cache/wine.stamp
 	@tools/scripts/need rustup
 	@tools/scripts/need-packages qemu-aarch64
@@ -31,7 +31,8 @@ s3-server: .cache/minio.stamp
 store-emulators: .cache/store-emulators.stamp
 	@tools/scripts/need-packages fusermount3 mkfs.exfat mount.exfat-fuse
 programs:
-	@tools/scripts/need-packages kcat curl openssl nft chromium prometheus promtool initdb mosquitto
+	@tools/scripts/need-packages kcat curl openssl nft chromium prometheus promtool initdb mosquitto \
+	  krb5kdc kadmin.local kinit krb5-config faketime
 crates: | $(PY)
 	@$(STEP) "rust crates" tools/scripts/quietly cargo fetch --locked --target host-tuple
 licenses: | $(PY)
@@ -68,6 +69,11 @@ demo-packages: .venv/pip.stamp
 
 .venv/containers.stamp: pyproject.toml .venv/pip.stamp
 	@$(STEP) "Testcontainers for Python" $(PIP) --group containers
+	@touch $@
+
+# After Spark, because two processes must not install packages at the same time. Optimisations only slow down the build.
+.venv/kerberos.stamp: pyproject.toml | .venv/spark.stamp programs
+	@$(STEP) "gssapi" env CFLAGS=-O0 $(PIP) --group kerberos
 	@touch $@
 
 .venv/docs.stamp: pyproject.toml .venv/pip.stamp
