@@ -1324,11 +1324,14 @@ class Admin:
 @final
 class Loss:
     """Records that a reader has lost. Internal, for `headwater._runtime.checkpoints`."""
-    def __new__(cls, kind: str, message: str) -> Self: ...
+    def __new__(cls, kind: str, message: str, partition: int | None = None) -> Self: ...
     @property
     def kind(self) -> Literal["deleted", "truncated", "recreated", "not-copied", "compacted"]: ...
     @property
     def message(self) -> str: ...
+    @property
+    def partition(self) -> int | None:
+        """None for a loss of the whole topic."""
     @property
     def deleted(self) -> tuple[int, int, int] | None:
         """The partition, the first offset and the end of a deletion."""
@@ -1657,6 +1660,9 @@ class ReaderGroup:
         """Raises a `MisuseError` if a group cannot have this name."""
     def commit(self, stored: dict[str, tuple[str | None, dict[int, int]]], is_last: bool) -> list[str]:
         """Commits the offsets of each topic that still has this id. Only the last call ends a pause after a failure."""
+    @property
+    def is_failing(self) -> bool:
+        """Whether the last commit has failed."""
     def hold_retention(self, topics: dict[str, str | None], expects_more: bool) -> list[str]:
         """Adds the group to `retention.groups` of all topics of the reader, which are given with their ids."""
 
@@ -1902,6 +1908,8 @@ class TableReader:
     ) -> Self: ...
     def __iter__(self) -> Self: ...
     def __next__(self) -> TableRows: ...
+    def advance(self) -> tuple[TableRows | None, list[Loss], list[str]]:
+        """Returns the next rows or None, and the accepted losses and the warnings that `next` would issue."""
 
 @final
 class TableFile:
@@ -1969,6 +1977,9 @@ def manifest_file(columns: TableColumns, text: str) -> bytes:
 
 def manifest_text(file: bytes) -> str | None:
     """Returns the text in such a file, or None if the file is damaged. Internal, for `headwater.lake`."""
+
+def provide(load: Callable[[str], object]) -> None:
+    """Sets the function that returns the Python module for a role. Internal, for `headwater._provided`."""
 
 def set_stop_check(check: Callable[[], object] | None) -> None:
     """Sets a function that the waits of this thread call regularly, and that ends them by raising. Internal."""

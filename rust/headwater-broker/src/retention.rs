@@ -8,16 +8,21 @@
 //! The log of such a topic never deletes by time on its own, so whatever fails here keeps the records. Followers only
 //! follow the log start of their leader.
 //!
+//! Several topics are checked at a time, and a coordinator that has not answered is not asked again in the same round.
+//! So it delays the topics of other groups by seconds, however many topics wait for it.
+//!
 //! Positions are used once and never cached, because a group can go back, and a topic can be created again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use headwater_client::admin::RetentionHold;
 use headwater_coordinator::groups::{FetchRequest, GroupReply, GroupRequest, ShareReply, ShareRequest};
 use headwater_env::Env;
+use headwater_env::sync::Mutex;
 use headwater_log::Log;
 use headwater_record::{TopicPartition, Uuid};
 use serde::{Deserialize, Serialize};
@@ -33,6 +38,11 @@ use crate::request::context::Order;
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// How long a coordinator may take to answer. This also limits the age of the positions that release records.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How many topics are checked at a time.
+const CONCURRENT_TOPICS_MAX: usize = 16;
+
+/// The partitions of the offsets topic whose coordinators have not answered in this round.
+type Silent = Mutex<BTreeSet<i32>>;
 
 /// A message of [`Kind::Positions`], to the coordinator of a group. Released structures never change.
 #[derive(Serialize, Deserialize)]
@@ -80,10 +90,11 @@ impl HeldRetention {
         loop {
             applied.mark_unchanged();
             let topics = Vec::from_iter(self.partitions.table().topics().filter_map(with_groups));
-            let mut held = Vec::new();
-            for (topic, groups) in &topics {
-                held.extend(self.check_topic(topic, groups).await);
-            }
+            let silent = Silent::default();
+            let checks =
+                Vec::from_iter(topics.iter().map(|(topic, groups)| self.check_topic(topic, groups, &silent)));
+            let mut held = stream::iter(checks).buffer_unordered(CONCURRENT_TOPICS_MAX).concat().await;
+            held.sort_by(|(one, _), (other, _)| one.cmp(other));
             self.partitions.set_holds(Holds::new(held));
             if topics.is_empty() && applied.changed().await.is_err() {
                 return;
@@ -97,6 +108,7 @@ impl HeldRetention {
         &self,
         topic: &TopicEntry,
         groups: &[String],
+        silent: &Silent,
     ) -> Vec<(TopicPartition, RetentionHold)> {
         let now = self.env.time_range();
         let due =
@@ -106,7 +118,7 @@ impl HeldRetention {
         }
         let ask = |group: &String| {
             let partitions = due.iter().map(|replica| replica.id().partition).collect();
-            self.ask(PositionsRequest { group_id: group.clone(), topic_id: topic.id, partitions })
+            self.ask(PositionsRequest { group_id: group.clone(), topic_id: topic.id, partitions }, silent)
         };
         let positions = join_all(groups.iter().map(ask)).await;
         let mut held = Vec::new();
@@ -140,10 +152,13 @@ impl HeldRetention {
     }
 
     /// Asks the coordinator of a group for its positions. Returns none if it does not answer.
-    async fn ask(&self, request: PositionsRequest) -> Positions {
+    async fn ask(&self, request: PositionsRequest, silent: &Silent) -> Positions {
+        let image = self.cluster.controller.image();
+        let index = self.groups.partition_of(&image, &request.group_id);
+        let Some(index) = index.filter(|index| !silent.lock().contains(index)) else {
+            return Positions::new();
+        };
         let answer = async {
-            let image = self.cluster.controller.image();
-            let index = self.groups.partition_of(&image, &request.group_id)?;
             let coordinator = image.topics.partition(OFFSETS.name, index)?.leader;
             if coordinator == self.cluster.node_id {
                 return Some(positions(&self.cluster, &self.groups, &request).await);
@@ -153,7 +168,11 @@ impl HeldRetention {
             let sent = self.cluster.peers.send_to_peer(&peer, Purpose::Positions, message, ANSWER_TIMEOUT);
             decode::<Positions>(&sent.await.ok()?)
         };
-        timeout(ANSWER_TIMEOUT, Box::pin(answer)).await.ok().flatten().unwrap_or_default()
+        let answer = timeout(ANSWER_TIMEOUT, Box::pin(answer)).await.ok().flatten();
+        if answer.is_none() {
+            silent.lock().insert(index);
+        }
+        answer.unwrap_or_default()
     }
 }
 

@@ -9,7 +9,7 @@ use clap::Args;
 use headwater_arrow::{LossKind, OnDataLoss, ScanBound};
 use headwater_client::mirror::MirrorState;
 use headwater_copier::{Bound, Error, Job, Options, Progress, Report, Selection};
-use indicatif::{DecimalBytes, ProgressBar, ProgressStyle};
+use indicatif::{DecimalBytes, ProgressBar};
 use serde::Serialize;
 use serde_json::json;
 
@@ -146,8 +146,7 @@ struct Display {
 impl Display {
     fn new(is_quiet: bool, job: &Job) -> Self {
         let template = if job.follows() { "{spinner} {wide_msg}" } else { "{bar:24} {percent}% {wide_msg}" };
-        let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
-        let bar = if is_quiet { ProgressBar::hidden() } else { ProgressBar::new(1).with_style(style) };
+        let bar = if is_quiet { ProgressBar::hidden() } else { crate::progress::bar(template, 1) };
         Self { bar, is_quiet, is_blocked: false, has_caught_up: false, warnings: Vec::new() }
     }
 
@@ -205,9 +204,9 @@ pub(crate) fn states(report: &Report) -> String {
     report.topics.iter().map(|one| format!("{} is {}\n", one.topic, state(one.state))).collect()
 }
 
-/// Returns a hint if `word` is one typing mistake away from a subcommand of `command`.
+/// Returns a hint if `word` looks like a misspelled subcommand of `command`.
 pub(crate) fn suggest_subcommand(command: &str, subcommands: &[&str], word: &str) -> Option<String> {
-    let similar = subcommands.iter().find(|name| strsim::osa_distance(name, word) <= 1)?;
+    let similar = headwater_error::nearest(word, subcommands.iter().copied())?;
     Some(format!("did you mean `headwater {command} {similar}`?"))
 }
 

@@ -27,6 +27,7 @@ mod input;
 mod logging;
 mod options;
 mod output;
+mod progress;
 mod python;
 mod record_text;
 mod secrets;

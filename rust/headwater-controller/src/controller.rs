@@ -642,8 +642,6 @@ impl Controller {
         match self.submit(Command::AlterAccess { requests, validate_only }).await {
             Ok(Reply::Access(outcomes)) if outcomes.len() == count => outcomes,
             Ok(other) => all_failed(count, &unexpected(&other)),
-            // The leader has an older version.
-            Err(ProposeError::UnknownCommand) => vec![Err(AccessError::NotUpgraded); count],
             Err(error) => all_failed(count, &error),
         }
     }

@@ -15,7 +15,6 @@ pub(crate) const UNKNOWN_SERVER_ERROR: i16 = -1;
 pub(crate) const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 pub(crate) const REQUEST_TIMED_OUT: i16 = 7;
 pub(crate) const INVALID_TOPIC_EXCEPTION: i16 = 17;
-pub(crate) const UNSUPPORTED_VERSION: i16 = 35;
 pub(crate) const TOPIC_ALREADY_EXISTS: i16 = 36;
 pub(crate) const INVALID_PARTITIONS: i16 = 37;
 pub(crate) const INVALID_REPLICATION_FACTOR: i16 = 38;
@@ -547,12 +546,6 @@ pub enum AccessError {
     /// Correct the request.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// Raise the metadata level.
-    #[error(
-        "the metadata of this cluster has a version without users, ACLs and quotas; upgrade all nodes, then run \
-         `headwater cluster upgrade`"
-    )]
-    NotUpgraded,
     /// The quorum could not commit it.
     #[error(transparent)]
     Propose(#[from] ProposeError),
@@ -565,7 +558,6 @@ impl AccessError {
             AccessError::Rejected(Rejection::Invalid(_)) => INVALID_REQUEST,
             AccessError::Rejected(Rejection::UnacceptableCredential(_)) => UNACCEPTABLE_CREDENTIAL,
             AccessError::Rejected(Rejection::UnknownCredential) => RESOURCE_NOT_FOUND,
-            AccessError::NotUpgraded => UNSUPPORTED_VERSION,
             AccessError::Propose(error) => error.kafka_code(),
         }
     }

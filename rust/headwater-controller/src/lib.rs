@@ -66,9 +66,8 @@ pub use error::{
 };
 pub use image::{
     BrokerImage, BrokersImage, ConfigsImage, DRAINED_SETTING, FeaturesImage, METADATA_FEATURE,
-    METADATA_LEVEL_FIRST, METADATA_LEVEL_FLUSH_REPORTS, METADATA_LEVEL_GROUPS, METADATA_LEVEL_MAX,
-    METADATA_LEVEL_MIRRORS, METADATA_LEVEL_RETENTION_GROUPS, MetadataImage, MirrorsImage, NO_LEADER,
-    PartitionImage, TopicChange, TopicImage, TopicsImage,
+    METADATA_LEVEL_FIRST, METADATA_LEVEL_FLUSH_REPORTS, METADATA_LEVEL_MAX, METADATA_LEVEL_RETENTION_GROUPS,
+    MetadataImage, MirrorsImage, NO_LEADER, PartitionImage, TopicChange, TopicImage, TopicsImage,
 };
 pub use peer::{MemberProgress, PeerError, QuorumView};
 pub use quorum::{Standing, Status, Survivor, metadata_before_recovery};

@@ -6,11 +6,13 @@
 //!
 //! Logs, table cells and Kafka's responses have room for only one line. For them, `Display` writes `message; hint`.
 
+mod spelling;
 mod terminal;
 
 use std::fmt::{self, Display};
 use std::io;
 
+pub use spelling::nearest;
 pub use terminal::{LAYOUT, printable, shell_word};
 
 /// What went wrong, and what to do about it. It has the size of a pointer, so that results stay small.

@@ -7,7 +7,7 @@ use headwater_error::{Explain, Explanation};
 use pyo3::prelude::*;
 use pyo3::types::{IntoPyDict, PyDict};
 
-use crate::hints;
+use crate::{hints, provided};
 
 /// The exception classes of `headwater.errors`.
 #[derive(Debug, Clone, Copy)]
@@ -78,7 +78,7 @@ impl ExceptionClass {
         retriable: bool,
         fatal: bool,
     ) -> PyErr {
-        let class = py.import("headwater.errors").and_then(|module| module.getattr(self.name()));
+        let class = provided::module(py, "errors").and_then(|module| module.getattr(self.name()));
         let made = class.and_then(|class| {
             let arguments = PyDict::new(py);
             for (name, value) in reason.arguments() {
@@ -125,7 +125,7 @@ pub(crate) fn choice<T: FromStr<Err = String>>(py: Python<'_>, name: &str, given
 pub(crate) fn in_context(py: Python<'_>, error: PyErr, before: &str, after: &str) -> PyErr {
     let ours = |error: &PyErr| {
         let value = error.value(py);
-        let base = py.import("headwater.errors")?.getattr("HeadwaterError")?;
+        let base = provided::module(py, "errors")?.getattr("HeadwaterError")?;
         if !value.is_instance(&base)? {
             value.call_method1("add_note", (format!("{before}{after}"),))?;
             return Ok(None);

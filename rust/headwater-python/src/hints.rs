@@ -4,17 +4,15 @@
 
 use headwater_client::{ClientError, ProducerConfig};
 use headwater_env::{LockError, descriptors};
-use headwater_error::{Explain, Explanation};
+use headwater_error::{Explain, Explanation, nearest};
 use headwater_protocol::ErrorCode;
-use pyo3::prelude::*;
 
 use crate::broker::embedded;
 
 /// Returns a "did you mean" suggestion for an unknown `name`, or an empty string if no known name is similar.
-pub(crate) fn did_you_mean(py: Python<'_>, name: &str, known: &[String]) -> PyResult<String> {
-    let similar = py.import("difflib")?.call_method1("get_close_matches", (name, known, 1))?;
-    let similar: Vec<String> = similar.extract()?;
-    Ok(similar.first().map(|suggestion| format!(" (did you mean {suggestion:?}?)")).unwrap_or_default())
+pub(crate) fn did_you_mean(name: &str, known: &[String]) -> String {
+    let similar = nearest(name, known.iter().map(String::as_str));
+    similar.map(|suggestion| format!(" (did you mean {suggestion:?}?)")).unwrap_or_default()
 }
 
 /// Returns how to use the broker of another process that has locked a directory, if it has an address.

@@ -5,6 +5,7 @@
 //!     call.rs  runs a method of a client in either style: blocking, or for asyncio
 //!     wait.rs  the only place that releases the GIL, handles Ctrl-C and converts errors
 //!     runtime.rs  one tokio runtime per process, created lazily, fork-aware
+//!     provided.rs  the only way back into the Python package
 //! ```
 //!
 //! Runtime threads never touch Python: callbacks run on the thread that polls, and token callbacks on a thread for
@@ -27,6 +28,7 @@ mod mistakes;
 mod outage;
 mod platform;
 mod producer;
+mod provided;
 mod runtime;
 mod signals;
 mod tables;
@@ -69,7 +71,6 @@ mod _headwater {
     #[pymodule_export]
     use super::copies::{CopyJob, mirror_status, start_copy, start_promotion, unlock_topics};
     #[pymodule_export]
-    #[pymodule_export]
     use super::platform::{
         FileLock, FolderLock, exchange_paths, is_held_code, is_linux, local_time_zone, sync_path,
         volume_kind, write_file,
@@ -82,6 +83,8 @@ mod _headwater {
     use super::producer::open_producers::{deliver_at_exit, deliver_on_sigterm};
     #[pymodule_export]
     use super::producer::{Producer, murmur2};
+    #[pymodule_export]
+    use super::provided::provide;
     #[pymodule_export]
     use super::signals::set_stop_check;
     #[pymodule_export]

@@ -7,10 +7,7 @@ use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyTuple, PyType};
 
-/// Returns the module `headwater._arguments.mistakes`.
-pub(crate) fn module(py: Python<'_>) -> PyResult<Bound<'_, PyModule>> {
-    py.import("headwater._arguments.mistakes")
-}
+use crate::provided;
 
 /// Fails if there are `extra` or `unknown` arguments. `function` takes `positional` arguments, including `self`.
 pub(crate) fn check_arguments(
@@ -24,7 +21,9 @@ pub(crate) fn check_arguments(
         return Ok(());
     }
     let arguments = (function.as_unbound(), positional + extra.len(), names);
-    Err(PyErr::from_value(module(function.py())?.call_method1("wrong_arguments", arguments)?))
+    Err(PyErr::from_value(
+        provided::module(function.py(), "mistakes")?.call_method1("wrong_arguments", arguments)?,
+    ))
 }
 
 /// Checks the arguments with which a `client` is created, and returns its `cluster`.
@@ -42,7 +41,7 @@ pub(crate) fn check_client<'a, 'py>(
         extra.as_unbound(),
         settings.map(Bound::as_unbound),
     );
-    module(client.py())?.call_method1("check_client", arguments)?;
+    provided::module(client.py(), "mistakes")?.call_method1("check_client", arguments)?;
     // `check_client` has already rejected this.
     cluster.ok_or_else(|| PyTypeError::new_err("the argument `cluster` is missing"))
 }

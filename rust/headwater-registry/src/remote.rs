@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use headwater_env::Env;
+use headwater_env::time::Backoff;
 use headwater_error::{Explain, Explanation};
 use headwater_security::http::{Api, Headers, Response};
 use headwater_security::{LoginError, Tokens};
@@ -22,8 +23,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const PAUSES_MS: [u64; 3] = [0, 200, 1000];
 /// How long a call waits for a source of tokens that is retried, and its pauses.
 const TOKEN_WAIT: Duration = Duration::from_secs(60);
-const TOKEN_PAUSE_MIN: Duration = Duration::from_millis(50);
-const TOKEN_PAUSE_MAX: Duration = Duration::from_secs(1);
+const TOKEN_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 pub(crate) struct Remote {
     env: Env,
@@ -65,7 +65,7 @@ impl Remote {
         };
         let name = format!("the schema registry at {}", self.servers[0].authority());
         let deadline = self.env.now() + TOKEN_WAIT;
-        let mut pause = TOKEN_PAUSE_MIN;
+        let mut backoff = TOKEN_BACKOFF;
         loop {
             let error = match timeout_at(deadline, tokens.get()).await {
                 Ok(Ok(issued)) => {
@@ -88,6 +88,7 @@ impl Remote {
                 Err(_) => LoginError::Unavailable(format!("no token within {TOKEN_WAIT:?}").into()),
             };
             let about = |reason: Explanation| reason.context(&format!("cannot log in at {name}"));
+            let pause = backoff.next_pause();
             match error {
                 LoginError::Failed(reason) => return Err(Error { code: 401, reason: about(reason) }),
                 LoginError::Unavailable(reason) if self.env.now() + pause >= deadline => {
@@ -95,7 +96,6 @@ impl Remote {
                 }
                 LoginError::Unavailable(_) => sleep(pause).await,
             }
-            pause = (pause * 2).min(TOKEN_PAUSE_MAX);
         }
     }
 

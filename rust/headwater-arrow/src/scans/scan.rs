@@ -6,6 +6,7 @@ use std::sync::Arc;
 use arrow_array::{RecordBatch, RecordBatchReader};
 use arrow_schema::{ArrowError, SchemaRef};
 use headwater_client::checkpoint::{Loss, OnDataLoss};
+use headwater_env::sync::Mutex;
 
 use super::error::ScanError;
 use super::extent::{Extent, accept};
@@ -19,7 +20,9 @@ use crate::sources::Source;
 use crate::tables::decoder::{Decoder, DecoderVersion};
 use crate::tables::error::DecodeError;
 use crate::tables::selection::CachedRows;
-use crate::types::warnings::Warnings;
+
+/// A scan reports no more losses than these.
+const LOSSES_MAX: usize = 32;
 
 /// Returns one partition after the other; each batch contains records of one partition.
 ///
@@ -27,7 +30,9 @@ use crate::types::warnings::Warnings;
 pub struct Scan {
     plan: ScanPlan,
     extent: Arc<Extent>,
-    losses: Warnings,
+    losses: Mutex<Vec<Loss>>,
+    /// How many of them the caller has taken.
+    taken_losses: usize,
     /// `None` after the end, which frees the source and the threads.
     running: Option<Box<Running>>,
 }
@@ -86,7 +91,7 @@ impl Scan {
         let version = decoder.version();
         let current = Current::Batches(VecDeque::new());
         let running = Some(Box::new(Running { source, pipeline, decoder, version, current }));
-        Ok(Scan { plan, extent, losses: Warnings::default(), running })
+        Ok(Scan { plan, extent, losses: Mutex::default(), taken_losses: 0, running })
     }
 
     /// Returns the offsets that the scan reads.
@@ -100,9 +105,11 @@ impl Scan {
         typed.map(|typed| typed.decoding.warnings.take()).unwrap_or_default()
     }
 
-    /// Returns the warnings about the records that were skipped since the last call.
-    pub fn take_losses(&self) -> Vec<String> {
-        self.losses.take()
+    /// Returns the accepted losses of the records that were skipped since the last call.
+    pub fn take_losses(&mut self) -> Vec<Loss> {
+        let new = self.losses.lock()[self.taken_losses..].to_vec();
+        self.taken_losses += new.len();
+        new
     }
 
     /// Returns the next batch, `None` at the end. Blocking.
@@ -160,8 +167,10 @@ impl Scan {
     fn accept(&self, loss: Loss) -> Result<(), ScanError> {
         let is_expected = loss.deleted.is_some() && self.extent.skips_deleted;
         let on_data_loss = if is_expected { OnDataLoss::WARN } else { self.plan.on_data_loss };
-        if let Some(warning) = accept(&[loss], on_data_loss)? {
-            self.losses.add(warning);
+        accept(std::slice::from_ref(&loss), on_data_loss)?;
+        let mut losses = self.losses.lock();
+        if losses.len() < LOSSES_MAX && !losses.contains(&loss) {
+            losses.push(loss);
         }
         Ok(())
     }

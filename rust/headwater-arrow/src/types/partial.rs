@@ -4,12 +4,12 @@
 //! these fields, and its result describes all columns, also for another process.
 
 use arrow_schema::{DataType, Field, Fields};
+use headwater_error::nearest;
 
 use super::ddl::{is_rest, rest};
 use super::fields::ValueSchemaError;
 use super::retype::map_types;
 use super::shape::{Chosen, DEPTH_MAX, FieldShapes, LIST_DEPTH, Shape, Undeclared};
-use super::warnings::is_similar;
 
 /// The fields that the user has fixed, if the others are inferred.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -105,9 +105,9 @@ impl FieldShapes {
     pub(crate) fn find_absent(&self, prefix: &str, warnings: &mut Vec<String>) {
         for (name, shape) in &self.0 {
             if let Shape::Chosen(Chosen { is_seen: false, .. }) = shape {
-                let similar =
-                    self.0.iter().find(|(other, shape)| !shape.has_chosen() && is_similar(name, other));
-                let hint = similar.map(|(other, _)| format!("; did you mean `{other}`?")).unwrap_or_default();
+                let others = self.0.iter().filter(|(_, shape)| !shape.has_chosen());
+                let similar = nearest(name, others.map(|(other, _)| other.as_str()));
+                let hint = similar.map(|other| format!("; did you mean `{other}`?")).unwrap_or_default();
                 warnings.push(format!(
                     "value_schema has the field `{prefix}{name}`, but the records so far do not{hint}"
                 ));

@@ -10,6 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 pub(crate) use headwater_client::listed;
 use headwater_env::sync::Mutex;
+use headwater_error::nearest;
 
 use super::shape::FieldShapes;
 use crate::values::times::record_duration;
@@ -160,7 +161,7 @@ impl Warnings {
             return;
         };
         let others: Vec<_> = level.0.keys().filter(|other| chosen.find(other).is_none()).collect();
-        let hint = match others.iter().find(|other| is_similar(name, other)) {
+        let hint = match nearest(name, others.iter().map(|other| other.as_str())) {
             _ if level.0.contains_key(*name) => None,
             Some(similar) => Some(format!("did you mean `{similar}`?")),
             None if is_complete && !others.is_empty() => {
@@ -243,13 +244,4 @@ fn elements(column: &ArrayRef) -> &ArrayRef {
         DataType::Map(..) => elements(column.as_map().values()),
         _ => column,
     }
-}
-
-/// Returns whether two names differ only in case and separators, or in up to two neighboring characters.
-pub(crate) fn is_similar(one: &str, other: &str) -> bool {
-    let [one, other] = [one, other]
-        .map(|name| Vec::from_iter(name.to_lowercase().chars().filter(|char| char.is_alphanumeric())));
-    let start = one.iter().zip(&other).take_while(|(a, b)| a == b).count();
-    let end = one[start..].iter().rev().zip(other[start..].iter().rev()).take_while(|(a, b)| a == b).count();
-    one == other || start + end >= 2 && one.len().max(other.len()) - start - end <= 2
 }

@@ -79,17 +79,3 @@ impl BrokerConfig {
         }
     }
 }
-
-/// Logs the settings in the metadata that an earlier version accepted and this one would reject.
-pub(crate) fn warn_of_rejected_settings(image: &MetadataImage) {
-    for kind in [ConfigResourceKind::Topic, ConfigResourceKind::Broker] {
-        for (resource, values) in image.configs.resources(kind) {
-            for (name, value) in values.iter() {
-                let key = if kind == ConfigResourceKind::Topic { topic_key(name) } else { broker_key(name) };
-                if let Some(Err(error)) = key.map(|key| key.check(value)) {
-                    tracing::warn!(?kind, resource, %error, "ignoring a stored setting");
-                }
-            }
-        }
-    }
-}

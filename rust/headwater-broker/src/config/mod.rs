@@ -24,7 +24,6 @@ mod topic;
 mod topic_config;
 mod unknown;
 
-pub(crate) use effective::warn_of_rejected_settings;
 pub(crate) use group_config::ShareSettings;
 pub use key::{ConfigError, Effect, Key, Kind, Restriction, Unit, Update, Valid};
 pub(crate) use key::{OffsetReset, elements};
@@ -75,12 +74,7 @@ pub(crate) fn without_effect<'a>(
 
 /// Suggests a key for an unknown name: one with a similar spelling, if there is any.
 pub fn nearest_key(keys: &'static [Key], name: &str) -> Option<&'static str> {
-    const SIMILAR: f64 = 0.85;
-    // Clients choose the name, and comparing a long one takes long.
-    let name = format!("{:.200}", name.trim()).replace(['_', '-'], ".").to_ascii_lowercase();
-    let similarity = |key: &Key| if key.name == name { 1.0 } else { strsim::jaro_winkler(key.name, &name) };
-    let best = keys.iter().map(|key| (similarity(key), key.name)).max_by(|a, b| a.0.total_cmp(&b.0));
-    best.filter(|(similarity, _)| *similarity >= SIMILAR).map(|(_, name)| name)
+    headwater_error::nearest(name, keys.iter().map(|key| key.name))
 }
 
 fn find(keys: &'static [Key], name: &str) -> Option<&'static Key> {

@@ -5,9 +5,7 @@
 //! the socket for local reads; other clients never see this field. A monitor gets the [`node_status`].
 
 use bytes::Bytes;
-use headwater_controller::{
-    METADATA_FEATURE, METADATA_LEVEL_FIRST, METADATA_LEVEL_GROUPS, METADATA_LEVEL_MAX, MetadataImage,
-};
+use headwater_controller::{METADATA_FEATURE, METADATA_LEVEL_FIRST, METADATA_LEVEL_MAX, MetadataImage};
 use headwater_env::TimeRange;
 use headwater_protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, NodeTime, SupportedFeatureKey,
@@ -38,14 +36,14 @@ const MIRROR_APIS: [ApiKey; 4] =
 /// Java clients from 3.3 to 3.7, which use older versions, fail if the minimum of a feature is 0 (KAFKA-17492).
 const FEATURES_FROM_ZERO_SINCE: i16 = 4;
 
-/// Kafka's features, each with its level and the metadata level that turns it on.
-pub(super) const KAFKA_FEATURES: [(&str, i16, i16); 3] = [
+/// Kafka's features, each with its level. They are always on.
+pub(super) const KAFKA_FEATURES: [(&str, i16); 3] = [
     // The consumer protocol (KIP-848).
-    ("group.version", 1, METADATA_LEVEL_GROUPS),
+    ("group.version", 1),
     // Share groups (KIP-932) with dead letters (KIP-1191).
-    ("share.version", 2, METADATA_LEVEL_GROUPS),
+    ("share.version", 2),
     // Producers bump their epoch after each transaction (KIP-890).
-    ("transaction.version", 2, METADATA_LEVEL_FIRST),
+    ("transaction.version", 2),
 ];
 
 /// The parts of the broker that ApiVersions uses.
@@ -94,19 +92,14 @@ pub(crate) fn response(
     connection.set_software(&request.client_software_name, &request.client_software_version);
     let supported = [(METADATA_FEATURE, METADATA_LEVEL_FIRST, METADATA_LEVEL_MAX)]
         .into_iter()
-        .chain(KAFKA_FEATURES.map(|(name, level, _)| (name, 0, level)))
+        .chain(KAFKA_FEATURES.map(|(name, level)| (name, 0, level)))
         .filter(|(_, min_version, _)| *min_version > 0 || version >= FEATURES_FROM_ZERO_SINCE)
         .map(|(name, min_version, max_version)| SupportedFeatureKey {
             name: name.into(),
             min_version,
             max_version,
         });
-    let current =
-        image.and_then(|image| image.features.level(METADATA_FEATURE)).unwrap_or(METADATA_LEVEL_FIRST);
-    let derived = KAFKA_FEATURES
-        .into_iter()
-        .filter_map(|(name, level, since)| (current >= since).then_some((name, level)));
-    let finalized = image.into_iter().flat_map(|image| image.features.iter()).chain(derived);
+    let finalized = image.into_iter().flat_map(|image| image.features.iter()).chain(KAFKA_FEATURES);
     let finalized = finalized.map(|(name, level)| FinalizedFeatureKey {
         name: name.into(),
         max_version_level: level,

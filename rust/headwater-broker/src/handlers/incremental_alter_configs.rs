@@ -2,7 +2,7 @@
 
 use headwater_controller::{
     ConfigChange, ConfigError, ConfigOperation, ConfigOperationKind, ConfigResource, ConfigResourceKind,
-    Controller, METADATA_LEVEL_GROUPS, check_topic_name,
+    Controller, check_topic_name,
 };
 use headwater_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
@@ -125,7 +125,7 @@ pub(super) async fn apply(
             *change = Err((ErrorCode::InvalidRequest, message.to_owned()));
         }
         if let Ok(requested) = change
-            && let Err(rejection) = admit(call, topic_ledger, controller, requested)
+            && let Err(rejection) = admit(call, topic_ledger, requested)
         {
             *change = Err(rejection);
         }
@@ -152,21 +152,14 @@ pub(super) async fn apply(
         .collect()
 }
 
-/// Checks that the cluster can store a change, and charges it to its user.
-fn admit(
-    call: &Call,
-    ledger: &TopicLedger,
-    controller: &Controller,
-    change: &ConfigChange,
-) -> Result<(), Rejection> {
+/// Charges a change to its user.
+fn admit(call: &Call, ledger: &TopicLedger, change: &ConfigChange) -> Result<(), Rejection> {
     let values = change.operations.iter().flat_map(|operation| &operation.value);
     let paid = match change.resource.kind {
         ConfigResourceKind::Topic => {
             ledger.pay(call.user(), &change.resource.name, values.map(String::len).sum())
         }
         ConfigResourceKind::Group => {
-            let supported = controller.image().require_level(METADATA_LEVEL_GROUPS, "group settings");
-            supported.map_err(|message| (ErrorCode::UnsupportedVersion, message))?;
             ledger.pay_group_configs(call.user(), &change.resource.name, values.count())
         }
         _ => Ok(()),

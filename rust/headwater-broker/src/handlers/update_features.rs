@@ -59,11 +59,7 @@ async fn update(controller: &Controller, request: &UpdateFeaturesRequest) -> Res
                 "level {level} of `{feature}` needs the upgrade type {UPGRADE}"
             )));
         }
-        let derived = KAFKA_FEATURES.iter().find(|(name, max, _)| *name == feature.as_str() && max == level);
-        if let Some((name, _, since)) = derived {
-            let what = format!("the features of `{name}` {level}");
-            controller.image().require_level(*since, &what).map_err(FeatureError::Invalid)?;
-        } else {
+        if !KAFKA_FEATURES.contains(&(feature.as_str(), *level)) {
             controller.check_feature(feature, *level)?;
             metadata_level = Some(*level);
         }

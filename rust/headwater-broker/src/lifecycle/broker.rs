@@ -57,9 +57,7 @@ use crate::cluster::Cluster;
 use crate::cluster::addresses::{self, Bound};
 use crate::cluster::losses::Cause;
 use crate::cluster::pauses::watch_for_pauses;
-use crate::config::{
-    BrokerConfig, Listener, PLAINTEXT, broker_keys, warn_of_rejected_settings, without_effect,
-};
+use crate::config::{BrokerConfig, Listener, PLAINTEXT, broker_keys, without_effect};
 use crate::coordinator::Leadership;
 use crate::lifecycle::membership::{self, NodeIdentity};
 use crate::lifecycle::node::Node;
@@ -365,7 +363,6 @@ async fn bring_up(
     start_tasks(node, server, security, reconciler, recovery);
     node.startup.wait_for("the replicas to catch up with the latest metadata");
     partitions.caught_up().await;
-    warn_of_rejected_settings(&cluster.controller.image());
     if is_new {
         node.startup.wait_for("the other nodes of the `--join` list to become voters of the metadata quorum");
         membership::wait_for_voters(config, cluster).await;

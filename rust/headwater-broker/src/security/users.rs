@@ -1,7 +1,7 @@
 //! Looks up the users of the cluster, and creates the initial ones from `headwater.initial.users`.
 
 use headwater_access::{Access, AccessRequest, Verifier};
-use headwater_controller::{AccessError, Controller, FeatureError, METADATA_FEATURE, METADATA_LEVEL_MAX};
+use headwater_controller::{AccessError, Controller};
 use headwater_env::Env;
 use headwater_security::ScramCredential;
 
@@ -38,8 +38,7 @@ pub(super) fn initial(
     Ok(users)
 }
 
-/// Creates the initial users if the cluster has none. A cluster from before there were users is upgraded first, because
-/// no administrator could log in to do that.
+/// Creates the initial users if the cluster has none.
 pub(crate) async fn create_initial(
     controller: &Controller,
     users: &[(String, ScramCredential)],
@@ -51,17 +50,7 @@ pub(crate) async fn create_initial(
         (user.clone(), credential.mechanism() as i8, Verifier(credential.to_string()))
     };
     let request = AccessRequest::CreateFirstUsers(users.iter().map(stored).collect());
-    let create = async || controller.alter_access(vec![request.clone()], false).await.remove(0).map(drop);
-    match create().await {
-        Err(AccessError::NotUpgraded) => {
-            match controller.update_feature(METADATA_FEATURE.to_owned(), METADATA_LEVEL_MAX).await {
-                Ok(()) => create().await?,
-                Err(FeatureError::Propose(error)) => return Err(error.into()),
-                Err(FeatureError::Invalid(_)) => return Err(AccessError::NotUpgraded),
-            }
-        }
-        outcome => outcome?,
-    }
+    controller.alter_access(vec![request], false).await.remove(0)?;
     tracing::info!("created the users of `{SETTING}`, because the cluster had none");
     Ok(())
 }

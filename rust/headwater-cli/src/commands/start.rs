@@ -180,7 +180,7 @@ pub(crate) fn read_properties(path: &Path) -> Result<Vec<(String, String)>, Fail
         .map_err(|error| Failure::usage(format!("cannot read `{}`: {error}", path.display())))?;
     let name = format!("`{}`", path.display());
     let text = properties::decode(&bytes).map_err(|why| Failure::usage(why.context(&name)))?;
-    let mut pairs = properties::parse(&text).map_err(|why| Failure::usage(why.context(&name)))?;
+    let mut pairs = properties::parse(text).map_err(|why| Failure::usage(why.context(&name)))?;
     for (key, value) in &mut pairs {
         if !key.ends_with("store.location") || value.is_empty() {
             continue;

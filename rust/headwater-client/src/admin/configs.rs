@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
+use headwater_error::nearest;
 use headwater_macros::boxed;
 use headwater_protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -14,7 +15,6 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::{Admin, ConfigChange, ConfigEntry, ConfigResource, ItemResults};
 use crate::client::Destination;
-use crate::config::nearest;
 use crate::error::ClientError;
 
 /// The source of a config that is set for the group itself.

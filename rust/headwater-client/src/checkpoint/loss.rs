@@ -55,14 +55,21 @@ pub struct Loss {
     pub kind: LossKind,
     /// What was lost, with the topic, the partition and the offsets.
     pub message: String,
+    /// Its partition; `None` for a loss of the whole topic.
+    pub partition: Option<i32>,
     /// The partition and the offsets of a deletion. It does not affect a read that ends before them.
     pub deleted: Option<(i32, Range<i64>)>,
 }
 
 impl Loss {
-    /// Creates a loss.
+    /// Creates a loss of a whole topic.
     pub fn new(kind: LossKind, message: String) -> Loss {
-        Loss { kind, message, deleted: None }
+        Loss { kind, message, partition: None, deleted: None }
+    }
+
+    /// Creates a loss in one partition. The message begins with its name.
+    pub fn in_partition(kind: LossKind, topic: &str, partition: i32, what: &str) -> Loss {
+        Loss { partition: Some(partition), ..Loss::new(kind, format!("{topic}-{partition}: {what}")) }
     }
 
     /// Creates the loss of these offsets. `fate` continues the sentence "they were …".
@@ -71,7 +78,7 @@ impl Loss {
             (first, last) if first == last => format!("offset {first} was"),
             (first, last) => format!("offsets {first} to {last} were"),
         };
-        Loss::new(kind, format!("{topic}-{partition}: {subject} {fate}"))
+        Loss::in_partition(kind, topic, partition, &format!("{subject} {fate}"))
     }
 
     /// Creates the loss of the offsets from a reader's position to the log start.

@@ -294,9 +294,8 @@ impl Cursor<'_> {
         } else {
             return;
         };
-        let message =
-            format!("{}-{}: compaction may have removed {removed}", self.topic.name, self.partition);
-        self.losses.push(Loss::new(LossKind::Compacted, message));
+        let what = format!("compaction may have removed {removed}");
+        self.losses.push(Loss::in_partition(LossKind::Compacted, &self.topic.name, self.partition, &what));
     }
 
     fn lose(&mut self, kind: LossKind, offsets: &Range<i64>, fate: &str) {

@@ -134,11 +134,10 @@ impl Search {
                  rollback"
             )));
         };
-        let message = format!(
-            "{topic}-{partition}: the log may have been rolled back: it lacks offset {offset}, the last record that was \
-             read, and {sign}"
+        let what = format!(
+            "the log may have been rolled back: it lacks offset {offset}, the last record that was read, and {sign}"
         );
-        Some(Outcome::Warning(Loss::new(LossKind::Compacted, message)))
+        Some(Outcome::Warning(Loss::in_partition(LossKind::Compacted, topic, partition, &what)))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Settings of the consumer.
 
 use headwater_error::{Explain, Explanation};
+use jiff::{Span, SpanRelativeTo};
 
 use super::value::{
     BUDGET, BYTES, COUNT, FLAG, FLAG_IF_SET, MILLISECONDS, TEXT, TEXT_IF_SET, TIMEOUT, Value,
@@ -266,37 +267,10 @@ impl ConsumerConfig {
     }
 }
 
-/// Parses an ISO 8601 duration of days to seconds (`P1DT2H`, `PT0.5S`) into milliseconds.
+/// Parses a duration such as `P1DT2H` or `PT0.5S` into milliseconds. Months and years are rejected.
 fn parse_duration(text: &str) -> Option<i64> {
-    let rest = text.strip_prefix('P')?;
-    let (days, time) = match rest.split_once('T') {
-        Some((days, time)) if !time.is_empty() => (days, time),
-        Some(_) => return None,
-        None => (rest, ""),
-    };
-    if days.is_empty() && time.is_empty() {
-        return None;
-    }
-    let mut total = 0_f64;
-    for (part, units) in
-        [(days, &[('D', 86_400_000_f64)][..]), (time, &[('H', 3.6e6), ('M', 6e4), ('S', 1e3)][..])]
-    {
-        let mut number = String::new();
-        let mut units = units.iter();
-        for character in part.chars() {
-            if character.is_ascii_digit() || character == '.' {
-                number.push(character);
-                continue;
-            }
-            let (_, scale) = units.find(|(unit, _)| *unit == character)?;
-            total += number.parse::<f64>().ok()? * scale;
-            number.clear();
-        }
-        if !number.is_empty() {
-            return None;
-        }
-    }
-    (total <= 1e15).then_some(total.round() as i64)
+    let duration = text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    i64::try_from(duration.as_millis()).ok().filter(|ms| *ms >= 0)
 }
 
 #[cfg(test)]
@@ -308,7 +282,7 @@ mod tests {
         assert_eq!(parse_duration("P1D"), Some(86_400_000));
         assert_eq!(parse_duration("P1DT2H3M4.5S"), Some(86_400_000 + 7_200_000 + 180_000 + 4_500));
         assert_eq!(parse_duration("PT0.25S"), Some(250));
-        for bad in ["", "P", "PT", "1D", "P1", "PT1D", "PT5S3M", "P1Y"] {
+        for bad in ["", "P", "PT", "-P1D", "P1", "PT1D", "PT5S3M", "P1Y"] {
             assert_eq!(parse_duration(bad), None, "{bad}");
         }
     }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use headwater_env::{Disk, crashsafe};
-use headwater_error::{Explain, Explanation};
+use headwater_error::{Explain, Explanation, nearest};
 use headwater_security::SecuritySettings;
 
 use super::{AdminConfig, ConfigError, ConfigKey, ConsumerConfig, ProducerConfig, canonical, properties};
@@ -25,7 +25,7 @@ impl ConfigFile {
     /// The environment variable in which programs look for the path of a file.
     pub const VARIABLE: &str = "HEADWATER_CLIENT_CONFIG_FILE";
 
-    /// Reads a file in UTF-8, UTF-16 or ISO 8859-1.
+    /// Reads a file in UTF-8.
     ///
     /// # Errors
     /// If the file is unreadable, or has an unknown security setting, which is not safe to ignore.
@@ -40,7 +40,7 @@ impl ConfigFile {
     pub fn from_bytes(bytes: &[u8], path: &Path) -> Result<Self, ConfigError> {
         let failed = |reason| ConfigError::File { path: path.to_owned(), reason };
         let text = properties::decode(bytes).map_err(failed)?;
-        Self::parse(&text, path).map_err(failed)
+        Self::parse(text, path).map_err(failed)
     }
 
     fn parse(text: &str, path: &Path) -> Result<Self, Explanation> {
@@ -65,7 +65,7 @@ impl ConfigFile {
                 .iter()
                 .any(|prefix| key.starts_with(prefix))
             {
-                let nearest = super::nearest(&key, SecuritySettings::names());
+                let nearest = nearest(&key, SecuritySettings::names()).map(str::to_owned);
                 return Err(ConfigError::Unknown { key, nearest }.explain());
             } else if name.contains('.')
                 && name.bytes().all(|byte| byte.is_ascii_lowercase() || b".-".contains(&byte))
@@ -141,35 +141,22 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_read_in_its_encoding_or_refused() {
+    fn a_file_must_be_in_utf_8() {
         let text = "security.protocol=SSL\r\nssl.key.password=é\r\n";
-        let utf16 = |text: &str, unit: fn(u16) -> [u8; 2]| Vec::from_iter(text.encode_utf16().flat_map(unit));
+        let utf16 = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
         let marked = format!("\u{feff}{text}");
         let read = |bytes: &[u8]| ConfigFile::from_bytes(bytes, Path::new("f"));
-        for bytes in [
-            utf16(&marked, u16::to_le_bytes),
-            utf16(&marked, u16::to_be_bytes),
-            utf16(text, u16::to_le_bytes),
-            utf16(text, u16::to_be_bytes),
-            utf16(&format!("\u{feff}# 安全设置: 数据是步 加密\r\n{text}"), u16::to_le_bytes),
-            format!("# joined\n{marked}").into_bytes(),
-            b"\xef\xbb\xbfsecurity.protocol=SSL\rssl.key.password=\xe9".to_vec(),
-        ] {
+        for text in [marked.clone(), format!("# joined\n{marked}")] {
             let expected = [("security.protocol", "SSL"), ("ssl.key.password", "é")];
             assert_eq!(
-                read(&bytes).unwrap().settings,
+                read(text.as_bytes()).unwrap().settings,
                 expected.map(|(name, value)| (name.into(), value.into()))
             );
         }
         for bytes in [
-            [b"acks=1\n".to_vec(), utf16(text, u16::to_le_bytes)].concat(),
-            [utf16(&marked, u16::to_le_bytes), b"sasl.mechanism=PLAIN".to_vec()].concat(),
-            [utf16("# a comment", u16::to_le_bytes), b"\nsecurity.protocol=SSL\r\n".to_vec()].concat(),
-            [utf16("client.id=a", u16::to_be_bytes), b"\nacks = 1\n".to_vec()].concat(),
-            [utf16("# a comment", u16::to_le_bytes), b"\nclient.id=\n".to_vec()].concat(),
-            [utf16("# a comment", u16::to_le_bytes), b"\r\nclient.id=".to_vec()].concat(),
-            [text.as_bytes(), b"# caf\xe9\n"].concat(),
-            Vec::from_iter(marked.chars().flat_map(|one| u32::from(one).to_le_bytes())),
+            utf16(&marked),
+            [b"# a comment".to_vec(), utf16("security.protocol=SSL")].concat(),
+            b"ssl.key.password=\xe9".to_vec(),
         ] {
             assert!(read(&bytes).unwrap_err().to_string().contains(properties::ENCODING_HINT));
         }

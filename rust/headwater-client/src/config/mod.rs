@@ -95,27 +95,6 @@ fn canonical(key: &str) -> String {
     key.trim().replace('_', ".").to_ascii_lowercase()
 }
 
-/// Returns the known key closest to `key`, if it is similar enough for a typo.
-pub(crate) fn nearest<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Option<String> {
-    let (distance, name) = known.map(|name| (edit_distance(key, name), name)).min()?;
-    (distance <= name.len() / 3).then(|| name.to_owned())
-}
-
-fn edit_distance(a: &str, b: &str) -> usize {
-    let b: Vec<u8> = b.bytes().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.bytes().take(64).enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            let substituted = diagonal + usize::from(x != *y);
-            diagonal = row[j + 1];
-            row[j + 1] = substituted.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[b.len()]
-}
-
 /// Declares a struct of settings. `embeds part: Type` includes another group.
 macro_rules! settings {
     (
@@ -160,9 +139,8 @@ macro_rules! settings {
                 if self.try_set(key, value)? {
                     return Ok(());
                 }
-                let canonical = $crate::config::canonical(key);
-                let keys = Self::keys();
-                let nearest = $crate::config::nearest(&canonical, keys.iter().map(|known| known.name));
+                let names = Self::keys().into_iter().map(|known| known.name);
+                let nearest = headwater_error::nearest(key, names).map(str::to_owned);
                 Err($crate::config::ConfigError::Unknown { key: key.to_owned(), nearest })
             }
 

@@ -18,48 +18,14 @@ pub const NAME_HINT: &str =
 /// mark, and two such files may have been joined.
 const LINE_BREAKS: [char; 5] = ['\n', '\r', '\u{2028}', '\u{2029}', '\u{feff}'];
 
-/// Returns the text of a file in UTF-16, as PowerShell writes it, in UTF-8, or else in ISO 8859-1, as Java reads it.
+/// Returns the text of a file.
 ///
 /// # Errors
-/// If it has another encoding, or several.
-pub fn decode(bytes: &[u8]) -> Result<String, Explanation> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks::<2>();
-        if !rest.is_empty() || has_ascii_setting(bytes) {
-            return None;
-        }
-        String::from_utf16(&Vec::from_iter(pairs.iter().copied().map(unit))).ok()
-    };
-    let text = match bytes {
-        // Without a byte order mark, the zero byte of the first character shows the order.
-        [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, ..] => utf16(u16::from_be_bytes),
-        _ => utf8_or_latin1(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)),
-    };
-    text.filter(|text| !text.contains('\0'))
-        .ok_or_else(|| "it is not text in one encoding".with_hint(ENCODING_HINT))
-}
-
-/// Returns `None` if some characters beyond ASCII are in UTF-8 and others are not.
-fn utf8_or_latin1(bytes: &[u8]) -> Option<String> {
-    if let Ok(text) = str::from_utf8(bytes) {
-        return Some(text.to_owned());
-    }
-    let is_latin1 = bytes.utf8_chunks().all(|chunk| chunk.valid().is_ascii());
-    is_latin1.then(|| bytes.iter().copied().map(char::from).collect())
-}
-
-/// Returns whether the bytes have the end of a key, a separator, and a value or the end of the line, all in ASCII.
-///
-/// ASCII that was appended to a file in UTF-16 is also valid UTF-16. It would become part of the last comment or value.
-fn has_ascii_setting(bytes: &[u8]) -> bool {
-    let is_in_key = |byte: &u8| byte.is_ascii_lowercase() || b"._".contains(byte);
-    let lines = [bytes, b"\n"].concat();
-    lines.array_windows::<6>().any(|[key @ .., separator, next]| {
-        key.iter().all(is_in_key)
-            && b"=: \t".contains(separator)
-            && matches!(next, b'\t' | b'\n' | b'\r' | b' '..=b'~')
-    })
+/// If it is not in UTF-8, or has a zero byte.
+pub fn decode(bytes: &[u8]) -> Result<&str, Explanation> {
+    // What PowerShell appends has zero bytes, and could become part of a comment instead of turning on security.
+    let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+    text.ok_or_else(|| "it is not text in UTF-8".with_hint(ENCODING_HINT))
 }
 
 /// Returns the key and value of every entry, in file order.

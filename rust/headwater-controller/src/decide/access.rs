@@ -3,7 +3,7 @@
 use headwater_access::{AccessRequest, Acl, Change, Rejection};
 
 use crate::error::AccessError;
-use crate::image::{METADATA_FEATURE, METADATA_LEVEL_ACCESS, MetadataImage};
+use crate::image::MetadataImage;
 use crate::records::MetadataRecord;
 
 /// The maximum number of changes that one command requests, and of ACLs that one filter removes.
@@ -17,9 +17,6 @@ pub(crate) fn alter(
     let changes = image.access.decide(request)?;
     if changes.len() > CHANGES_MAX {
         return Err(too_many(changes.len()));
-    }
-    if !changes.is_empty() && image.features.level(METADATA_FEATURE) < Some(METADATA_LEVEL_ACCESS) {
-        return Err(AccessError::NotUpgraded);
     }
     let removed = changes.iter().filter_map(|change| match change {
         Change::RemoveAcl(acl) => Some(acl.clone()),

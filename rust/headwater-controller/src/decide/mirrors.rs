@@ -14,10 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::configs::ConfigPolicy;
 use super::topics::{self, NewPartitions, NewTopic, PARTITIONS_PER_REQUEST_MAX};
-use crate::error::{
-    POLICY_VIOLATION, PRODUCER_FENCED, TOPIC_ALREADY_EXISTS, TopicError, UNSUPPORTED_VERSION,
-};
-use crate::image::{METADATA_LEVEL_MIRRORS, MetadataImage, TopicImage};
+use crate::error::{POLICY_VIOLATION, PRODUCER_FENCED, TOPIC_ALREADY_EXISTS, TopicError};
+use crate::image::{MetadataImage, TopicImage};
 use crate::records::{MetadataRecord, MirrorRecord, PartitionChangeRecord};
 
 /// The maximum length of a source's cluster id, and of its name, in bytes.
@@ -74,8 +72,6 @@ pub(crate) fn alter(
     request: &AlterMirror,
     new_id: Uuid,
 ) -> Result<Records, TopicError> {
-    let level = image.require_level(METADATA_LEVEL_MIRRORS, "mirrors");
-    level.map_err(|reason| TopicError::Mirror(UNSUPPORTED_VERSION, reason))?;
     let topic = image.topics.by_name(&request.topic);
     if request.topic_id != Uuid::ZERO && topic.is_none_or(|topic| topic.id != request.topic_id) {
         return Err(TopicError::UnknownId(request.topic_id));

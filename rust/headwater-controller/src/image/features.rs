@@ -6,15 +6,9 @@ use crate::records::MetadataRecord;
 
 /// The feature that determines which metadata records may be written.
 pub const METADATA_FEATURE: &str = "headwater.metadata.version";
-/// The level before the first record. It must be the same in all versions.
+/// The level before the first record. It must be the same in all versions. Every release supports level 3, so
+/// nothing checks for the levels up to that one.
 pub const METADATA_LEVEL_FIRST: i16 = 1;
-/// The level that adds users, ACLs and quotas.
-pub(crate) const METADATA_LEVEL_ACCESS: i16 = 2;
-/// The level that adds groups with the consumer protocol (KIP-848), share groups (KIP-932) and group configs. An older
-/// coordinator would treat such a group as an empty classic one.
-pub const METADATA_LEVEL_GROUPS: i16 = 3;
-/// The level that adds mirrored topics.
-pub const METADATA_LEVEL_MIRRORS: i16 = 3;
 /// The level that adds `retention.groups`. An older node would ignore the setting, and delete the records.
 pub const METADATA_LEVEL_RETENTION_GROUPS: i16 = 4;
 /// The level at which followers may fetch while they flush, and report their flushes in a message of their own.

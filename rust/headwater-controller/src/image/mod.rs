@@ -19,10 +19,9 @@ use std::sync::Arc;
 pub use brokers::{BrokerImage, BrokersImage};
 pub(crate) use completed_requests::CompletedRequests;
 pub use configs::ConfigsImage;
-pub(crate) use features::METADATA_LEVEL_ACCESS;
 pub use features::{
-    FeaturesImage, METADATA_FEATURE, METADATA_LEVEL_FIRST, METADATA_LEVEL_FLUSH_REPORTS,
-    METADATA_LEVEL_GROUPS, METADATA_LEVEL_MAX, METADATA_LEVEL_MIRRORS, METADATA_LEVEL_RETENTION_GROUPS,
+    FeaturesImage, METADATA_FEATURE, METADATA_LEVEL_FIRST, METADATA_LEVEL_FLUSH_REPORTS, METADATA_LEVEL_MAX,
+    METADATA_LEVEL_RETENTION_GROUPS,
 };
 use headwater_access::Access;
 use headwater_record::{Uuid, crc32c};
@@ -82,7 +81,7 @@ impl MetadataImage {
         self.features.level(METADATA_FEATURE).unwrap_or(METADATA_LEVEL_FIRST)
     }
 
-    /// Checks that the cluster has the metadata level that `what`, such as `share groups`, needs.
+    /// Checks that the cluster has the metadata level that `what`, such as `retention groups`, needs.
     ///
     /// # Errors
     /// The message for UNSUPPORTED_VERSION. It is also logged, because some clients only show the error code.

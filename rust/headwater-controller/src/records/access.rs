@@ -1,4 +1,4 @@
-//! The byte format of the records for users, ACLs and quotas. They need metadata level 2.
+//! The byte format of the records for users, ACLs and quotas.
 
 use headwater_access::{
     Acl, Change, Entity, EntityKind, Operation, PatternKind, Permission, QuotaKind, Rate, ResourceKind,

@@ -200,7 +200,7 @@ pub(crate) struct CompletedRecord {
     pub(crate) reply: Vec<u8>,
 }
 
-/// Changes the state of a mirror. It needs metadata level 3, and has the encoding of `headwater-mirror`.
+/// Changes the state of a mirror. It has the encoding of `headwater-mirror`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MirrorRecord {
     /// Sets the whole state.

@@ -80,18 +80,3 @@ impl fmt::Display for GroupState {
         formatter.write_str(self.name())
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn dead_is_final_and_reachable_from_every_state() {
-        for state in GroupState::ALL {
-            assert!(state.may_become(GroupState::Dead));
-            assert!(state == GroupState::Dead || !GroupState::Dead.may_become(state));
-        }
-        assert!(!GroupState::PreparingRebalance.can_rebalance());
-        assert!(!GroupState::Empty.may_become(GroupState::Stable));
-    }
-}

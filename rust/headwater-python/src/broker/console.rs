@@ -12,6 +12,7 @@ use pyo3::types::PyDict;
 
 use crate::convert::config::pairs;
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
+use crate::provided;
 use crate::runtime::{OwnerProcess, env};
 use crate::wait::wait;
 
@@ -78,7 +79,7 @@ impl ConsoleServer {
             Some((server, _)) => Err(format!("the console already runs at {}", server.url())),
             None => Err("the console has been stopped".to_owned()),
         };
-        py.import("headwater._display.console_link")?
+        provided::module(py, "console_link")?
             .call_method1("ConsoleLink", parts.map_err(|why| misuse(py, &why))?)
     }
 

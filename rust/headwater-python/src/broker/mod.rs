@@ -29,11 +29,10 @@ use crate::broker::temporary::Temporary;
 use crate::convert::client_settings::merged;
 use crate::convert::config::pairs;
 use crate::errors::{ExceptionClass, IntoPyErr, misuse, with_kind};
-use crate::hints;
-use crate::mistakes;
 use crate::producer::open_producers;
 use crate::runtime::{OwnerProcess, env, runtime};
 use crate::wait::{wait, without_gil};
+use crate::{hints, mistakes, provided};
 
 /// Topics that brokers create for their own use.
 const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
@@ -123,8 +122,7 @@ impl Prepared {
                 // Otherwise it would be created as the parent of the secrets, and not be private. If this fails, so
                 // does the next step.
                 drop(crashsafe::create_private_dir(&Disk::REAL, &directory));
-                let secrets = py
-                    .import("headwater._cluster.secure")?
+                let secrets = provided::module(py, "secure")?
                     .call_method1("Secrets", (directory.join(SECRETS_FOLDER), host))?;
                 let settings = secrets.call_method1("broker_settings", (listen,))?;
                 config.splice(..0, pairs(Some(settings.cast()?))?);
@@ -244,7 +242,8 @@ impl Broker {
     ) -> PyResult<Self> {
         let py = extra.py();
         mistakes::check_arguments(py.get_type::<Self>().as_any(), 1, extra, unknown)?;
-        mistakes::module(py)?.call_method1("check_directory", ("Broker", data.map(Bound::as_unbound)))?;
+        provided::module(py, "mistakes")?
+            .call_method1("check_directory", ("Broker", data.map(Bound::as_unbound)))?;
         let data = data.map(|data| data.extract::<PathBuf>()).transpose()?;
         let address = listen.as_ref().map(|listen| match listen {
             Listen::OnDemand => DEFAULT_LISTEN,
@@ -266,8 +265,7 @@ impl Broker {
         user: Option<&str>,
         password: Option<&str>,
     ) -> PyResult<Bound<'py, PyAny>> {
-        py.import("headwater._cluster.secure")?
-            .call_method1("client_settings", (&self.secrets, user, password))
+        provided::module(py, "secure")?.call_method1("client_settings", (&self.secrets, user, password))
     }
 
     #[getter]
@@ -287,7 +285,7 @@ impl Broker {
     fn topics<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
         let py = slf.py();
         let names = slf.get().topic_names(py)?;
-        py.import("headwater._topic")?.getattr("Topics")?.call1((slf, names))
+        provided::module(py, "topic")?.getattr("Topics")?.call1((slf, names))
     }
 
     #[pyo3(signature = (listen=None, *, insecure=false))]
@@ -356,7 +354,8 @@ impl Broker {
     }
 
     fn __getattr__(&self, py: Python<'_>, name: &str) -> PyResult<Py<PyAny>> {
-        let error = mistakes::module(py)?.call_method1("unknown_attribute", (py.get_type::<Self>(), name))?;
+        let error = provided::module(py, "mistakes")?
+            .call_method1("unknown_attribute", (py.get_type::<Self>(), name))?;
         Err(PyErr::from_value(error))
     }
 
@@ -449,10 +448,7 @@ impl Drop for Broker {
 
 /// Returns the error for an unknown topic, with the most similar name.
 fn unknown_topic(py: Python<'_>, topic: &str, known: &[String]) -> PyErr {
-    let suggestion = match hints::did_you_mean(py, topic, known) {
-        Ok(suggestion) => suggestion,
-        Err(error) => return error,
-    };
+    let suggestion = hints::did_you_mean(topic, known);
     let message = format!("topic {topic:?} does not exist{suggestion}").with_hint(hints::UNKNOWN_TOPIC);
     ExceptionClass::Broker.error(py, &message, Some("UNKNOWN_TOPIC_OR_PARTITION"), true, false)
 }

@@ -16,6 +16,7 @@ use pyo3::prelude::*;
 use super::poll_warning::note;
 use crate::call::{Style, now};
 use crate::outage::is_users_thread;
+use crate::provided;
 use crate::runtime::OwnerProcess;
 use crate::warnings::warn;
 
@@ -84,7 +85,7 @@ impl Member {
         let member = Arc::new(Self {
             consumer: consumer.clone(),
             group,
-            origin: py.import("headwater._clients.callers")?.call_method0("place")?.extract()?,
+            origin: provided::module(py, "callers")?.call_method0("place")?.extract()?,
             owner: OwnerProcess::current(),
             last_use: Mutex::new(Some(LastUse::here())),
             checked: Mutex::default(),
@@ -180,7 +181,7 @@ impl Member {
 impl Idle {
     /// Returns the words by which the user can find this consumer.
     fn name(&self, py: Python<'_>) -> PyResult<String> {
-        let callers = py.import("headwater._clients.callers")?;
+        let callers = provided::module(py, "callers")?;
         let variable: Option<String> = callers.call_method1("variable_of", (&self.member_id,))?.extract()?;
         Ok(match variable {
             Some(variable) => format!("the consumer `{variable}`"),

@@ -24,6 +24,7 @@ use crate::consumer::formats::{RecognitionError, Resolved, SAMPLE_RECORDS, Topic
 use crate::consumer::poll::{Turn, deadline};
 use crate::convert::duration::Timeout;
 use crate::errors::{IntoPyErr, misuse};
+use crate::provided;
 use crate::runtime::runtime;
 use crate::tables::capsule;
 use crate::tables::scan::ROWS;
@@ -52,7 +53,7 @@ impl ArrowBatch {
     }
 
     fn _repr_html_<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
-        slf.py().import("headwater._display.record_tables")?.call_method1("arrow_batch", (slf,))
+        provided::module(slf.py(), "record_tables")?.call_method1("arrow_batch", (slf,))
     }
 
     fn __len__(&self) -> usize {

@@ -11,9 +11,9 @@ use pyo3::exceptions::PyException;
 use pyo3::prelude::*;
 
 use crate::call::Style;
-use crate::hints;
 use crate::outage::is_users_thread;
 use crate::warnings::warn;
+use crate::{hints, provided};
 
 /// How long polls may return nothing before the warning about unreachable brokers.
 const UNREACHABLE_AFTER: Duration = Duration::from_millis(900);
@@ -113,7 +113,7 @@ impl PollWarning {
                 if existing.iter().any(|name| **name == *topic) {
                     return Ok(());
                 }
-                let suggestion = hints::did_you_mean(py, &topic, &existing)?;
+                let suggestion = hints::did_you_mean(&topic, &existing);
                 format!("no records yet, still waiting{number}: topic {topic:?} does not exist{suggestion}")
                     .with_hint(hints::UNKNOWN_TOPIC)
                     .to_lines()
@@ -195,7 +195,7 @@ impl PollWarning {
 
 /// Shows a note, but only in a notebook. In a service, the situation is normal.
 pub(super) fn note(py: Python<'_>, text: &str) -> PyResult<()> {
-    let notebook = py.import("headwater._display.notebook")?;
+    let notebook = provided::module(py, "notebook")?;
     if notebook.call_method0("is_notebook")?.is_truthy()? {
         notebook.call_method1("note", (text,))?;
     }

@@ -25,10 +25,9 @@ use crate::convert::client_settings::{ClientSettings, merged, warn};
 use crate::convert::duration::Timeout;
 use crate::convert::serializer::Serializer;
 use crate::convert::{cluster, tuples};
-use crate::dropped;
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
-use crate::mistakes;
 use crate::runtime::{OwnerProcess, env};
+use crate::{dropped, mistakes, provided};
 
 /// Takes records from a share group.
 #[from_stub]
@@ -88,7 +87,7 @@ impl ShareConsumer {
         if let Some(group) = group {
             given.of_file.push(("group.id".to_owned(), group));
         }
-        py.import("headwater._clients.share_loops")?
+        provided::module(py, "share_loops")?
             .call_method1("check_settings", (Vec::from_iter(given.pairs()),))?;
         let settings = given.parse(py, &[])?;
         let topics = names_of(topics)?;
@@ -141,7 +140,7 @@ impl ShareConsumer {
     }
 
     fn __iter__<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
-        slf.py().import("headwater._clients.share_loops")?.call_method1("BlockingLoop", (slf,))
+        provided::module(slf.py(), "share_loops")?.call_method1("BlockingLoop", (slf,))
     }
 
     fn accept(slf: &Bound<'_, Self>, records: &Bound<'_, PyAny>) -> Outcome {

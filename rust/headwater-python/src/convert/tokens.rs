@@ -13,8 +13,8 @@ use pyo3::types::{PyDict, PyString, PyTuple};
 
 use crate::convert::config::{take, take_callable, take_dotted};
 use crate::errors::misuse;
+use crate::provided;
 
-const LOGINS: &str = "headwater._clouds.logins";
 const KNOWN_MAX: usize = 256;
 
 /// The latest callbacks, with their object and argument. The least recently used comes first. Only locked with the GIL
@@ -82,7 +82,7 @@ fn known(
 /// Raises a `MissingLibraryError` if the settings select a cloud whose libraries are missing.
 pub(crate) fn require_libraries(py: Python<'_>, settings: &SecuritySettings) -> PyResult<()> {
     match settings.cloud() {
-        Some(cloud) => py.import(LOGINS)?.call_method1("require_libraries", (cloud,)).map(drop),
+        Some(cloud) => provided::module(py, "logins")?.call_method1("require_libraries", (cloud,)).map(drop),
         None => Ok(()),
     }
 }
@@ -90,7 +90,8 @@ pub(crate) fn require_libraries(py: Python<'_>, settings: &SecuritySettings) -> 
 /// Returns the source of tokens for a cloud's login. The command line also calls this, without the GIL.
 pub(crate) fn of_cloud(login: &CloudLogin) -> Result<TokenCallback, Explanation> {
     let arguments = (login.cloud, &login.host, login.is_for_registry, &login.options);
-    let source = in_python(|py| Ok(py.import(LOGINS)?.call_method1("source", arguments)?.unbind()))?;
+    let source =
+        in_python(|py| Ok(provided::module(py, "logins")?.call_method1("source", arguments)?.unbind()))?;
     Ok(attached(login.cloud, move |py| token_of_result(&source.bind(py).call0()?)))
 }
 
@@ -99,13 +100,16 @@ pub(crate) struct BucketLogins;
 
 impl VendorLibraries for BucketLogins {
     fn aws_profile(&self, name: &str, is_needed: bool) -> Result<BTreeMap<String, String>, Explanation> {
-        in_python(|py| py.import(LOGINS)?.call_method1("aws_profile", (name, is_needed))?.extract())
+        in_python(|py| {
+            provided::module(py, "logins")?.call_method1("aws_profile", (name, is_needed))?.extract()
+        })
     }
 
     fn tokens(&self, cloud: &str, aws_profile: Option<&str>) -> Result<TokenSource, Explanation> {
         let arguments = (cloud, aws_profile);
-        let source =
-            in_python(|py| Ok(py.import(LOGINS)?.call_method1("bucket_source", arguments)?.unbind()))?;
+        let source = in_python(|py| {
+            Ok(provided::module(py, "logins")?.call_method1("bucket_source", arguments)?.unbind())
+        })?;
         Ok(Arc::new(move || {
             let token = in_python(|py| token_of_result(&source.bind(py).call0()?))?;
             Ok((token.value, token.expires_at_ms.unwrap_or(i64::MAX)))

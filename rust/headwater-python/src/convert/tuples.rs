@@ -7,22 +7,21 @@ use headwater_error::Explain;
 use headwater_record::TopicPartition;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
-use pyo3::types::{PyDict, PyList, PyString, PyTuple, PyType};
+use pyo3::types::{PyDict, PyList, PyString, PyTuple};
 
 use crate::consumer::record::Record;
 use crate::errors::misuse;
+use crate::provided;
 
-static TOPIC_PARTITION: PyOnceLock<Py<PyType>> = PyOnceLock::new();
-static OFFSET_AND_METADATA: PyOnceLock<Py<PyType>> = PyOnceLock::new();
-static OFFSET_AND_TIMESTAMP: PyOnceLock<Py<PyType>> = PyOnceLock::new();
-static MEMBERSHIP: PyOnceLock<Py<PyType>> = PyOnceLock::new();
-static RECORDS: PyOnceLock<Py<PyType>> = PyOnceLock::new();
+static TOPIC_PARTITION: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+static OFFSET_AND_METADATA: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+static OFFSET_AND_TIMESTAMP: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+static MEMBERSHIP: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+static RECORDS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 
 /// Creates `TopicPartition(topic, partition)`.
 pub(crate) fn topic_partition<'py>(py: Python<'py>, of: &TopicPartition) -> PyResult<Bound<'py, PyAny>> {
-    TOPIC_PARTITION
-        .import(py, "headwater._clients.types", "TopicPartition")?
-        .call1((&*of.topic, of.partition))
+    provided::cached(py, &TOPIC_PARTITION, "types", "TopicPartition")?.call1((&*of.topic, of.partition))
 }
 
 /// Creates `OffsetAndMetadata(offset, metadata, leader_epoch)`.
@@ -30,7 +29,7 @@ pub(crate) fn offset_and_metadata<'py>(
     py: Python<'py>,
     of: &OffsetAndMetadata,
 ) -> PyResult<Bound<'py, PyAny>> {
-    let class = OFFSET_AND_METADATA.import(py, "headwater._clients.types", "OffsetAndMetadata")?;
+    let class = provided::cached(py, &OFFSET_AND_METADATA, "types", "OffsetAndMetadata")?;
     class.call1((of.offset, &of.metadata, of.leader_epoch))
 }
 
@@ -39,7 +38,7 @@ pub(crate) fn offset_and_timestamp<'py>(
     py: Python<'py>,
     of: &OffsetAndTimestamp,
 ) -> PyResult<Bound<'py, PyAny>> {
-    OFFSET_AND_TIMESTAMP.import(py, "headwater._clients.types", "OffsetAndTimestamp")?.call1((
+    provided::cached(py, &OFFSET_AND_TIMESTAMP, "types", "OffsetAndTimestamp")?.call1((
         of.offset,
         of.timestamp,
         of.leader_epoch,
@@ -48,7 +47,7 @@ pub(crate) fn offset_and_timestamp<'py>(
 
 /// Creates `GroupMembership(member_id, generation)`.
 pub(crate) fn membership(py: Python<'_>, of: (String, i32)) -> PyResult<Bound<'_, PyAny>> {
-    MEMBERSHIP.import(py, "headwater._clients.types", "GroupMembership")?.call1(of)
+    provided::cached(py, &MEMBERSHIP, "types", "GroupMembership")?.call1(of)
 }
 
 /// Creates `GroupMetadata(group, generation, member_id, instance_id, topic_ids)`.
@@ -83,7 +82,7 @@ pub(crate) fn read_group_metadata(value: &Bound<'_, PyAny>) -> PyResult<GroupMet
 
 /// Creates a `Records` list, which notebooks show as a table.
 pub(crate) fn records(py: Python<'_>, records: Vec<Py<Record>>) -> PyResult<Bound<'_, PyAny>> {
-    RECORDS.import(py, "headwater._clients.types", "Records")?.call1((PyList::new(py, records)?,))
+    provided::cached(py, &RECORDS, "types", "Records")?.call1((PyList::new(py, records)?,))
 }
 
 /// Creates an object of `headwater._clients.types` by class name. Too slow for hot paths: it looks the class up.
@@ -92,7 +91,7 @@ pub(crate) fn make<'py>(
     class: &str,
     fields: impl pyo3::call::PyCallArgs<'py>,
 ) -> PyResult<Bound<'py, PyAny>> {
-    py.import("headwater._clients.types")?.getattr(class)?.call1(fields)
+    provided::module(py, "types")?.getattr(class)?.call1(fields)
 }
 
 /// Reads a `(topic, partition)` tuple.

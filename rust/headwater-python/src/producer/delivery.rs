@@ -21,6 +21,7 @@ use crate::convert::duration::Timeout;
 use crate::errors::{IntoPyErr, misuse};
 use crate::producer::exit_status::report_loss;
 use crate::producer::open_producers::describe_loss;
+use crate::provided;
 use crate::runtime::OwnerProcess;
 use crate::tables::own_records::in_callback;
 
@@ -414,7 +415,7 @@ impl Delivery {
                 "cannot await the delivery of a blocking producer".with_hint("use headwater.aio.Producer");
             return Err(misuse(slf.py(), &message));
         }
-        DELIVERED.import(slf.py(), "headwater.aio._producer", "delivered")?.call1((slf,))
+        provided::cached(slf.py(), &DELIVERED, "aio_producer", "delivered")?.call1((slf,))
     }
 
     fn _wait(slf: &Bound<'_, Self>) -> Outcome {

@@ -33,10 +33,7 @@ use crate::convert::duration::Timeout;
 use crate::convert::offset_spec::read_timestamp;
 use crate::convert::serializer::Serializer;
 use crate::convert::tuples::{read_group_metadata, read_offsets};
-use crate::dropped;
 use crate::errors::{ExceptionClass, IntoPyErr, not_appended};
-use crate::hints;
-use crate::mistakes;
 use crate::producer::delivery::{Delivery, Reports};
 use crate::producer::open_producers::warn_of_delivered;
 use crate::producer::queue::{Place, SendQueue};
@@ -44,6 +41,7 @@ use crate::producer::sequences::{check_sequences, next_of};
 use crate::runtime::{OwnerProcess, env, runtime};
 use crate::tables::engine;
 use crate::tables::schema_registry::LastRegistry;
+use crate::{dropped, hints, mistakes, provided};
 
 /// Default time that `close` waits for records in flight.
 const CLOSE_TIMEOUT: Timeout = Timeout(Duration::from_secs(120));
@@ -324,7 +322,7 @@ impl Producer {
     }
 
     fn transaction<'py>(slf: Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
-        slf.py().import("headwater._clients.transaction")?.call_method1("transaction", (slf,))
+        provided::module(slf.py(), "transaction")?.call_method1("transaction", (slf,))
     }
 
     #[pyo3(signature = (timeout=None))]

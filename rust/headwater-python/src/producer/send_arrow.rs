@@ -22,9 +22,9 @@ use crate::call::Style;
 use crate::errors::{ExceptionClass, IntoPyErr, in_context, misuse, not_appended, with_kind};
 use crate::producer::delivery::Reports;
 use crate::runtime::{env, runtime};
-use crate::signals;
 use crate::tables::{capsule, values};
 use crate::wait::{wait, without_gil};
+use crate::{provided, signals};
 
 /// How often to run signal handlers and delivery callbacks.
 const ATTACH_EVERY: Duration = Duration::from_millis(50);
@@ -96,7 +96,7 @@ fn send_rows(
 ) -> PyResult<u64> {
     let py = data.py();
     let (data, is_in_memory): (Bound<'_, PyAny>, bool) =
-        py.import("headwater._dataframes.conversion")?.call_method1("to_send", (data,))?.extract()?;
+        provided::module(py, "conversion")?.call_method1("to_send", (data,))?.extract()?;
     let reader = capsule::reader(&data)?;
     let env = env()?;
     let attached = env.now();

@@ -17,7 +17,8 @@ use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::runtime::Owned;
 use crate::signals::check_stop;
 use crate::tables::inference::Inference;
-use crate::tables::scan::RunningScan;
+use crate::tables::loss::Loss;
+use crate::tables::scan::{Advance, RunningScan};
 use crate::tables::{capsule, engine, values};
 use crate::wait::without_gil;
 
@@ -379,6 +380,14 @@ impl TableReader {
             Batches::File(file) => run(py, |_| file.lock().next_batch()),
         };
         Ok(batch?.map(TableRows))
+    }
+
+    fn advance(&self, py: Python<'_>) -> PyResult<(Option<TableRows>, Vec<Loss>, Vec<String>)> {
+        let Batches::Scan(scan) = &self.0 else { return Ok((self.__next__(py)?, Vec::new(), Vec::new())) };
+        check_stop(py)?;
+        let Advance { batch, warnings, losses } = without_gil(py, || scan.advance())?;
+        let batch = batch.map_err(|error| error.into_py_err(py))?;
+        Ok((batch.map(TableRows), losses.into_iter().map(Loss).collect(), warnings))
     }
 }
 

@@ -4,11 +4,12 @@ use headwater_error::Explanation;
 use headwater_registry::Error;
 use pyo3::prelude::*;
 
+use crate::provided;
+
 /// The [`GlueClient`](headwater_registry::GlueClient). It runs on a thread for blocking work.
 pub(crate) fn schema_version(region: &str, id: &str) -> Result<Option<(String, String)>, Error> {
     let outcome = Python::try_attach(|py| {
-        let call =
-            || py.import("headwater._clouds.glue")?.call_method1("schema_version", (region, id))?.extract();
+        let call = || provided::module(py, "glue")?.call_method1("schema_version", (region, id))?.extract();
         call().map_err(|error: PyErr| {
             let text = |name| error.value(py).getattr(name).ok()?.extract::<String>().ok();
             let code = match text("kind").as_deref() {

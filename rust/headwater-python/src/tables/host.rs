@@ -12,10 +12,10 @@ use headwater_env::Env;
 use pyo3::prelude::*;
 
 use crate::runtime::{Owned, env};
-use crate::signals;
 use crate::tables::deleted_topic::DeletedTopic;
 use crate::tables::sources::Origin;
 use crate::tables::{engine, own_records, values};
+use crate::{provided, signals};
 
 /// A shorter pass does not call Python to show its progress.
 const PROGRESS_DELAY: Duration = Duration::from_millis(200);
@@ -38,8 +38,7 @@ impl PythonHost {
         deleted: Option<DeletedTopic>,
         registry: Option<Py<PyAny>>,
     ) -> PyResult<PythonHost> {
-        let hides_progress =
-            py.import("headwater._display.status_line")?.call_method0("is_hidden")?.is_truthy()?;
+        let hides_progress = provided::module(py, "status_line")?.call_method0("is_hidden")?.is_truthy()?;
         Ok(PythonHost { origin, deleted, registry, hides_progress })
     }
 }
@@ -128,7 +127,7 @@ impl ProgressReporter {
                 Activity::Reading => "reading",
             };
             let arguments = (activity, &self.topic, elapsed.as_secs_f64());
-            let meter = py.import("headwater._display.status_line")?.call_method1("Meter", arguments)?;
+            let meter = provided::module(py, "status_line")?.call_method1("Meter", arguments)?;
             self.meter.get_or_init(|| Owned::new(meter.unbind()));
         }
         let Some(meter) = self.meter.get().and_then(Owned::get) else { return Ok(()) };

@@ -14,8 +14,10 @@ pub(crate) struct Loss(pub(crate) headwater_arrow::Loss);
 #[pymethods]
 impl Loss {
     #[new]
-    fn new(py: Python<'_>, kind: &str, message: String) -> PyResult<Loss> {
-        Ok(Loss(headwater_arrow::Loss::new(choice(py, "kind", kind)?, message)))
+    #[pyo3(signature = (kind, message, partition=None))]
+    fn new(py: Python<'_>, kind: &str, message: String, partition: Option<i32>) -> PyResult<Loss> {
+        let loss = headwater_arrow::Loss::new(choice(py, "kind", kind)?, message);
+        Ok(Loss(headwater_arrow::Loss { partition, ..loss }))
     }
 
     #[getter]
@@ -26,6 +28,11 @@ impl Loss {
     #[getter]
     fn message(&self) -> &str {
         &self.0.message
+    }
+
+    #[getter]
+    fn partition(&self) -> Option<i32> {
+        self.0.partition
     }
 
     #[getter]
@@ -45,10 +52,10 @@ pub(crate) fn accept_losses(
     accept(&losses, choice(py, "on_data_loss", on_data_loss)?).map_err(|error| error.into_py_err(py))
 }
 
-/// Issues a `DataLossWarning` for each sentence.
-pub(crate) fn warn(py: Python<'_>, warnings: &[String]) -> PyResult<()> {
-    for text in warnings {
-        warn_as_own(py, "DataLossWarning", text)?;
+/// Issues a `DataLossWarning` for each loss.
+pub(crate) fn warn(py: Python<'_>, losses: &[headwater_arrow::Loss]) -> PyResult<()> {
+    for loss in losses {
+        warn_as_own(py, "DataLossWarning", &loss.message)?;
     }
     Ok(())
 }

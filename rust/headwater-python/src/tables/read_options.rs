@@ -14,6 +14,7 @@ use pyo3::types::PyDict;
 
 use crate::convert::duration;
 use crate::errors::{choice, invalid_argument, misuse};
+use crate::provided;
 use crate::signals::python_interrupt;
 use crate::tables::scan::ROWS;
 use crate::tables::sources::Origin;
@@ -79,7 +80,7 @@ pub(crate) fn of_poll<'py>(
     py: Python<'py>,
     keywords: Option<&Bound<'py, PyDict>>,
 ) -> PyResult<Bound<'py, PyAny>> {
-    let class = py.import("headwater._clients.read_options")?.getattr("ReadOptions")?;
+    let class = provided::module(py, "read_options")?.getattr("ReadOptions")?;
     class.call_method("of_poll", (), keywords)
 }
 

@@ -2,7 +2,7 @@
 
 use arrow_array::{RecordBatch, RecordBatchReader};
 use arrow_schema::{ArrowError, SchemaRef};
-use headwater_arrow::{DecodeError, RegistryFailure, ScanError, SourceError};
+use headwater_arrow::{DecodeError, Loss, RegistryFailure, ScanError, SourceError};
 use headwater_client::checkpoint::Behind;
 use headwater_env::sync::Mutex;
 use headwater_error::{Explain, Explanation};
@@ -23,9 +23,9 @@ pub(crate) struct RunningScan(Owned<Mutex<headwater_arrow::Scan>>);
 
 /// The next batch of a scan, and what it has found on the way.
 pub(crate) struct Advance {
-    batch: Result<Option<RecordBatch>, ScanError>,
-    warnings: Vec<String>,
-    losses: Vec<String>,
+    pub(super) batch: Result<Option<RecordBatch>, ScanError>,
+    pub(super) warnings: Vec<String>,
+    pub(super) losses: Vec<Loss>,
 }
 
 impl RunningScan {

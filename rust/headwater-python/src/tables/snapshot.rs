@@ -135,7 +135,7 @@ impl BackupSnapshot {
         {
             return Ok(Box::new(source));
         }
-        let similar = hints::did_you_mean(py, topic, &self.topics())?;
+        let similar = hints::did_you_mean(topic, &self.topics());
         let message = format!("the backup in `{}` has no topic {topic:?}{similar}", self.location);
         Err(ExceptionClass::Storage.error(py, &message, Some("UNKNOWN_TOPIC_OR_PARTITION"), false, false))
     }

@@ -16,6 +16,7 @@ use pyo3::types::{PyCapsule, PyString, PyType};
 
 use crate::display::html;
 use crate::errors::{IntoPyErr, misuse};
+use crate::provided;
 use crate::runtime::env;
 use crate::tables::capsule;
 
@@ -53,7 +54,7 @@ pub(super) fn key_type(given: &Bound<'_, PyAny>) -> PyResult<ValueSchema> {
 
 /// Writes a line to Python's stderr. Notebooks do not show the stderr of the process.
 pub(crate) fn print_note(py: Python<'_>, note: &str) -> PyResult<()> {
-    py.import("headwater._display.notebook")?.call_method1("note_once", (note,)).map(drop)
+    provided::module(py, "notebook")?.call_method1("note_once", (note,)).map(drop)
 }
 
 /// Says how a topic is read: in the format that was recognized, if any, and with these inferred fields, if any.
@@ -64,14 +65,12 @@ pub(crate) fn note_topic(
     fields: Option<&ValueSchema>,
 ) -> PyResult<()> {
     let arguments = (topic, format, fields.map(ValueSchema::to_string));
-    py.import("headwater._display.notebook")?.call_method1("note_topic", arguments).map(drop)
+    provided::module(py, "notebook")?.call_method1("note_topic", arguments).map(drop)
 }
 
 /// Issues a `RuntimeWarning` for each sentence, unless the read only serves a picture in a notebook.
 pub(crate) fn warn(py: Python<'_>, warnings: &[String]) -> PyResult<()> {
-    if warnings.is_empty()
-        || py.import("headwater._display.notebook")?.call_method0("is_quiet")?.is_truthy()?
-    {
+    if warnings.is_empty() || provided::module(py, "notebook")?.call_method0("is_quiet")?.is_truthy()? {
         return Ok(());
     }
     for text in warnings {

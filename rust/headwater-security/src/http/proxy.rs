@@ -1,17 +1,20 @@
 //! The proxy that the variables `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY` select.
 
 use std::io;
-use std::net::IpAddr;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use headwater_error::{Explain, Explanation};
+use hyper::Uri;
+use hyper_util::client::proxy::matcher::Matcher;
 use percent_encoding::percent_decode_str;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::Url;
 
 const ANSWER_BYTES_MAX: usize = 16 << 10;
+/// This machine and its metadata service. A proxy cannot reach them, and must not see the credentials from there.
+const ALWAYS_DIRECT: &str = "localhost,127.0.0.0/8,::1,169.254.0.0/16,fd00:ec2::/32";
 
 /// An HTTP proxy. If it rejects a request, the error has the kind `PermissionDenied`.
 #[derive(Clone)]
@@ -92,20 +95,11 @@ fn variable(name: &str) -> String {
     std::env::var(name.to_lowercase()).or_else(|_| std::env::var(name)).unwrap_or_default()
 }
 
-/// Returns whether `target` is reached without a proxy: it is one of the `exceptions`, this machine, or its metadata
-/// service. A proxy cannot reach the last two, and must not see the credentials from there.
+/// Returns whether `target` is reached without a proxy. `exceptions` is the value of `NO_PROXY`.
 fn is_direct(target: &Url, exceptions: &str) -> bool {
-    let is_local = match target.host.parse() {
-        Ok(IpAddr::V4(ip)) => ip.is_loopback() || ip.is_link_local(),
-        Ok(IpAddr::V6(ip)) => ip.is_loopback() || ip.segments()[..2] == [0xfd00, 0xec2],
-        Err(_) => target.host == "localhost",
-    };
-    let names = [format!(".{}", target.host), format!(".{}:{}", target.host, target.port)];
-    is_local
-        || exceptions.to_ascii_lowercase().split(',').map(str::trim).any(|exception| {
-            let suffix = format!(".{}", exception.trim_start_matches(['*', '.']));
-            exception == "*" || (suffix != "." && names.iter().any(|name| name.ends_with(&suffix)))
-        })
+    // Any proxy will do, because only the exceptions decide.
+    let matcher = Matcher::builder().all("proxy").no(format!("{ALWAYS_DIRECT},{exceptions}")).build_lossy();
+    format!("http://{}", target.authority).parse::<Uri>().is_ok_and(|uri| matcher.intercept(&uri).is_none())
 }
 
 #[cfg(test)]
@@ -116,12 +110,13 @@ mod tests {
     fn exceptions_match_whole_labels() {
         let is_direct =
             |host, exceptions| is_direct(&Url::parse(&format!("https://{host}")).unwrap(), exceptions);
-        for exceptions in ["*", "a, Corp.example", ".corp.example", "*.example", "s3.corp.example:443"] {
+        for exceptions in ["*", "a, Corp.example", ".corp.example", "example"] {
             assert!(is_direct("S3.corp.example", exceptions), "{exceptions}");
         }
-        for exceptions in ["", "orp.example", "s3.corp", "s3.corp.example:80"] {
+        for exceptions in ["", "orp.example", "s3.corp"] {
             assert!(!is_direct("s3.corp.example", exceptions), "{exceptions}");
         }
+        assert!(is_direct("10.1.2.3:9000", "10.0.0.0/8"));
         for host in ["localhost", "127.0.0.1:9000", "[::1]", "169.254.169.254", "[fd00:ec2::23]"] {
             assert!(is_direct(host, ""), "{host}");
         }

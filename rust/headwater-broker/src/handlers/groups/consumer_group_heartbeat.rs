@@ -16,7 +16,7 @@ use headwater_protocol::messages::consumer_group_heartbeat::{
 };
 use headwater_protocol::{ErrorCode, Str, Uuid};
 
-use super::{Failure, authorize_heartbeat, check_level, explain, failure, member_user, name};
+use super::{Failure, authorize_heartbeat, explain, failure, member_user, name};
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::{HandlerResult, patterns};
 use crate::request::authorize::{Operation, Resource};
@@ -73,11 +73,6 @@ async fn heartbeat(
                        `group.protocol=classic`";
         return Err((ErrorCode::UnsupportedVersion, Some(message.to_owned())));
     }
-    check_level(&image, "consumers with `group.protocol=consumer`").map_err(|(code, message)| {
-        // librdkafka shows the message only with this code. It then retries, so it joins after the upgrade.
-        let is_librdkafka = call.context.connection.is_from_librdkafka();
-        (if is_librdkafka { ErrorCode::TopicAuthorizationFailed } else { code }, message)
-    })?;
     authorize_heartbeat(&call.context, group_id, topics)?;
     let owned: usize = request.topic_partitions.iter().flatten().map(|topic| topic.partitions.len()).sum();
     if owned + topics.map_or(0, <[Str]>::len) > ENTRIES_MAX {

@@ -18,7 +18,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use headwater_controller::{Controller, METADATA_LEVEL_GROUPS, MetadataImage};
+use headwater_controller::Controller;
 use headwater_coordinator::Rejection;
 use headwater_coordinator::groups::{GroupError, GroupReply, GroupRequest, Name};
 use headwater_protocol::{ErrorCode, Str};
@@ -72,13 +72,6 @@ pub(super) fn failure(outcome: Result<GroupReply, Rejection>) -> GroupError {
 /// Returns the error of a group with a message.
 pub(super) fn explain(group_id: &str, error: GroupError) -> Failure {
     (error.code(), Some(format!("group `{group_id:.300}`: {error}")))
-}
-
-/// Checks that all nodes know the groups of Kafka 4: an older coordinator would take one for an empty classic group.
-pub(super) fn check_level(image: &MetadataImage, what: &str) -> Result<(), Failure> {
-    image
-        .require_level(METADATA_LEVEL_GROUPS, what)
-        .map_err(|message| (ErrorCode::UnsupportedVersion, Some(message)))
 }
 
 /// Checks that the client may be a member of the group, and subscribe to the topics.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use headwater_controller::{AlterMirror, Controller, METADATA_LEVEL_MIRRORS, MetadataImage};
+use headwater_controller::{AlterMirror, Controller, MetadataImage};
 use headwater_env::Env;
 use headwater_mirror::{Change, Mirror, MirrorPartition, PartitionChange, RecoveryPoint};
 use headwater_protocol::ErrorCode;
@@ -157,9 +157,7 @@ fn check(
             format!("`{name}` is internal, and cannot be a mirror or read-only"),
         ));
     }
-    image
-        .require_level(METADATA_LEVEL_MIRRORS, "mirrors")
-        .map_err(|reason| (ErrorCode::UnsupportedVersion, reason))
+    Ok(())
 }
 
 /// Fails if another copier has started since the change. The answer would otherwise give both the same generation.

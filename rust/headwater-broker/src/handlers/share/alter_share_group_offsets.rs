@@ -41,7 +41,7 @@ async fn alter(
     groups: &GroupCoordinator,
 ) -> Result<Vec<Topic>, Failure> {
     let image = controller.image();
-    admit(call, &image, Operation::Read, &request.group_id)?;
+    admit(call, Operation::Read, &request.group_id)?;
     let mut answers = Vec::new();
     let mut altered = BTreeMap::new();
     for requested in request.topics {

@@ -38,7 +38,7 @@ async fn delete(
     groups: &GroupCoordinator,
 ) -> Result<Vec<Topic>, Failure> {
     let image = controller.image();
-    admit(call, &image, Operation::Delete, &request.group_id)?;
+    admit(call, Operation::Delete, &request.group_id)?;
     let ids: Vec<_> = (request.topics.iter())
         .map(|requested| topic(call, &image, Operation::Read, &requested.topic_name).map(|topic| topic.id))
         .collect();

@@ -47,7 +47,7 @@ pub(crate) async fn handle(
     let mut count = 0;
     for RequestedGroup { group_id, topics } in request.groups {
         if seen.insert(group_id.clone()) {
-            let offsets = look_up(&call, &image, groups, &group_id).await;
+            let offsets = look_up(&call, groups, &group_id).await;
             started.extend(offsets.iter().flatten().filter_map(|(id, known)| known.as_ref().and(Some(*id))));
             count += 1 + offsets.as_ref().map_or(0, BTreeMap::len);
             count += topics.iter().flatten().map(|topic| 1 + topic.partitions.len()).sum::<usize>();
@@ -78,13 +78,8 @@ pub(crate) async fn handle(
     })
 }
 
-async fn look_up(
-    call: &Call,
-    image: &MetadataImage,
-    groups: &GroupCoordinator,
-    group_id: &str,
-) -> Result<Offsets, Failure> {
-    admit(call, image, Operation::Describe, group_id)?;
+async fn look_up(call: &Call, groups: &GroupCoordinator, group_id: &str) -> Result<Offsets, Failure> {
+    admit(call, Operation::Describe, group_id)?;
     match ask(call, groups, group_id, ShareRequest::Offsets).await? {
         ShareReply::Offsets(offsets) => Ok(offsets),
         _ => Err(UNEXPECTED),

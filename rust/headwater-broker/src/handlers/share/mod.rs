@@ -17,7 +17,7 @@ use headwater_controller::{MetadataImage, TopicImage};
 use headwater_coordinator::groups::{GroupReply, GroupRequest, ShareReply, ShareRequest};
 use headwater_protocol::{ErrorCode, Str};
 
-use super::groups::{check_level, explain, failure};
+use super::groups::{explain, failure};
 use crate::coordinator::GroupCoordinator;
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
@@ -26,12 +26,12 @@ use crate::request::reply::Failure;
 /// For a reply of the coordinator that does not match the request.
 const UNEXPECTED: Failure = (ErrorCode::UnknownServerError, None);
 
-/// Checks that the client may perform an operation on a group, and that the cluster supports share groups.
-fn admit(call: &Call, image: &MetadataImage, operation: Operation, group_id: &str) -> Result<(), Failure> {
+/// Checks that the client may perform an operation on a group.
+fn admit(call: &Call, operation: Operation, group_id: &str) -> Result<(), Failure> {
     if !authorize(&call.context, operation, Resource::Group(group_id)) {
         return Err((ErrorCode::GroupAuthorizationFailed, None));
     }
-    check_level(image, "share groups")
+    Ok(())
 }
 
 /// Returns a topic on which the client may perform an operation.

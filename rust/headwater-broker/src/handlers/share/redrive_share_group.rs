@@ -44,7 +44,7 @@ async fn redrive(
     request: &RedriveShareGroupRequest,
     parts: &Parts<'_>,
 ) -> Result<Redriven, Failure> {
-    admit(call, &parts.cluster.controller.image(), Operation::Read, &request.group_id)?;
+    admit(call, Operation::Read, &request.group_id)?;
     let partition = find(call, parts, (request.topic_id, request.partition))?;
     if request.letters.len() > LETTERS_MAX
         || !request.letters.is_sorted_by(|a, b| a.letter_offset < b.letter_offset)

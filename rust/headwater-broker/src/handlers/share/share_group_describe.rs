@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use headwater_controller::Controller;
 use headwater_coordinator::groups::{ShareReply, ShareRequest};
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::share_group_describe::{
@@ -20,7 +19,6 @@ use crate::request::reply::Failure;
 pub(crate) async fn handle(
     call: Call,
     request: ShareGroupDescribeRequest,
-    controller: &Controller,
     groups: &GroupCoordinator,
 ) -> HandlerResult {
     let mut described = Vec::new();
@@ -29,7 +27,7 @@ pub(crate) async fn handle(
         if !seen.insert(group_id.clone()) {
             continue;
         }
-        described.push(match describe(&call, controller, groups, &group_id).await {
+        described.push(match describe(&call, groups, &group_id).await {
             Ok(group) if request.include_authorized_operations => DescribedGroup {
                 authorized_operations: authorized_operations(&call.context, Resource::Group(&group_id)),
                 ..group
@@ -44,13 +42,8 @@ pub(crate) async fn handle(
     call.reply(&ShareGroupDescribeResponse { throttle_time_ms: call.throttle_ms(), groups: described })
 }
 
-async fn describe(
-    call: &Call,
-    controller: &Controller,
-    groups: &GroupCoordinator,
-    group_id: &str,
-) -> Result<DescribedGroup, Failure> {
-    admit(call, &controller.image(), Operation::Describe, group_id)?;
+async fn describe(call: &Call, groups: &GroupCoordinator, group_id: &str) -> Result<DescribedGroup, Failure> {
+    admit(call, Operation::Describe, group_id)?;
     let ShareReply::Describe(group) = ask(call, groups, group_id, ShareRequest::Describe).await? else {
         return Err(UNEXPECTED);
     };

@@ -1,6 +1,5 @@
 //! ShareGroupHeartbeat: joins a share group, stays in it or leaves it, and returns the partitions to fetch from.
 
-use headwater_controller::Controller;
 use headwater_coordinator::groups::{ShareHeartbeat, ShareReply, ShareRequest};
 use headwater_protocol::messages::share_group_heartbeat::{
     Assignment, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, TopicPartitions,
@@ -9,21 +8,19 @@ use headwater_protocol::messages::share_group_heartbeat::{
 use super::{UNEXPECTED, ask, to_wire};
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
-use crate::handlers::groups::{authorize_heartbeat, check_level, member_user, name};
+use crate::handlers::groups::{authorize_heartbeat, member_user, name};
 use crate::request::call::Call;
 
 /// Handles a ShareGroupHeartbeat request.
 pub(crate) async fn handle(
     call: Call,
     request: ShareGroupHeartbeatRequest,
-    controller: &Controller,
     groups: &GroupCoordinator,
 ) -> HandlerResult {
     let context = &call.context;
     let topics = request.subscribed_topic_names.as_deref();
     let reply = async {
         authorize_heartbeat(context, &request.group_id, topics)?;
-        check_level(&controller.image(), "share groups")?;
         let heartbeat = ShareHeartbeat {
             member_id: name(&request.member_id),
             member_epoch: request.member_epoch,

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use headwater_client::Admin;
 use headwater_record::TopicPartition;
-use indicatif::{ProgressBar, ProgressStyle};
 
 use super::all_topics;
 use super::settings::NodeSettings;
@@ -36,8 +35,7 @@ pub(super) async fn wait_for_replicas(
     targets: &BTreeMap<TopicPartition, Vec<i32>>,
 ) -> Result<(), Failure> {
     let template = "{bar:30} {human_pos} of {human_len} partitions moved";
-    let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
-    let bar = ProgressBar::new(targets.len() as u64).with_style(style);
+    let bar = crate::progress::bar(template, targets.len() as u64);
     let mut reasons = Reasons::default();
     for check in 1_u32.. {
         let mut moving = admin.list_partition_reassignments().await?;

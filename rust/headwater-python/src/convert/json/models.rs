@@ -10,6 +10,7 @@ use pyo3::types::{PyDict, PyFloat, PyInt, PyList, PyString, PyType};
 
 use super::kinds::Kind;
 use super::{DECIMAL_DIGITS_MAX, DEPTH_MAX, Failure, Writer, decode};
+use crate::provided;
 
 /// How the objects of one class are written. `pydantic_models.Model` documents the fields.
 #[derive(FromPyObject)]
@@ -31,7 +32,7 @@ impl Model {
     /// Returns `None` for the other classes of Pydantic, such as its URLs.
     pub(super) fn of(class: &Bound<'_, PyType>) -> PyResult<Option<Self>> {
         let py = class.py();
-        let module = py.import("headwater._clients.pydantic_models")?;
+        let module = provided::module(py, "pydantic_models")?;
         module.call_method1("describe", (class, wrap_pyfunction!(jsonable, py)?))?.extract()
     }
 }
