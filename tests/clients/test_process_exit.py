@@ -230,7 +230,8 @@ def test_an_open_transaction_is_aborted(broker: headwater.Broker, topic: str, tm
         producer.send(topic, b"aborted", partition=0).result()
         os._exit(0)
     """
-    assert run(tmp_path, code, "", broker.bootstrap_servers, topic, 1).stderr == ""
+    done = run(tmp_path, code, "", broker.bootstrap_servers, topic, 1)
+    assert (done.returncode, done.stderr.count("call commit_transaction()")) == (1, 1), done.stderr
     with headwater.Producer(broker) as producer:
         producer.produce(topic, b"after", partition=0)
     with headwater.Consumer(broker, topic, isolation_level="read_committed") as consumer:

@@ -110,6 +110,8 @@ pub(crate) struct Batch {
     /// Bytes of `buffer.memory` that it holds.
     pub(crate) reserved: usize,
     pub(crate) created: Instant,
+    /// Whether a caller waits for one of its records. It then does not linger, but still takes records until it is sent.
+    is_awaited: bool,
     pub(crate) id: u64,
     pub(crate) stamp: TransactionStamp,
 }
@@ -379,6 +381,7 @@ impl Accumulator {
             handles: 0,
             reserved,
             created,
+            is_awaited: false,
             id,
             stamp: TransactionStamp::NONE,
         }
@@ -470,6 +473,22 @@ impl Accumulator {
         }
     }
 
+    /// Ends the linger of one batch.
+    pub(crate) fn stop_lingering(&self, completion: &Arc<Completion>) {
+        let Some(topic) = self.topics.lock().get(&completion.topic).cloned() else { return };
+        if let Partitions::Known { queues, .. } = &**topic.partitions.load()
+            && let Some(queue) = queues.get(completion.partition as usize)
+        {
+            let mut state = queue.state.lock();
+            if let Some(open) = &mut state.open
+                && Arc::ptr_eq(&open.completion, completion)
+                && !std::mem::replace(&mut open.is_awaited, true)
+            {
+                self.announce(queue, &mut state, true);
+            }
+        }
+    }
+
     /// Returns the topics of all pending batches.
     pub(crate) fn pending_topics(&self) -> BTreeSet<Arc<str>> {
         self.incomplete.lock().batches.values().map(|completion| Arc::clone(&completion.topic)).collect()
@@ -553,7 +572,7 @@ impl PartitionQueue {
         };
         let due = open.created + std::time::Duration::from_millis(config.linger_ms);
         let full = open.builder.uncompressed_size() >= config.batch_size;
-        if skip_linger || full || due <= now { Readiness::Now } else { Readiness::At(due) }
+        if skip_linger || open.is_awaited || full || due <= now { Readiness::Now } else { Readiness::At(due) }
     }
 
     /// Takes the oldest batch, if it is at most `limit` bytes or `any_size`.

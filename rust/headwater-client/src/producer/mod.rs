@@ -304,6 +304,11 @@ impl Producer {
         self.inner.accumulator.flush_topic(topic).await;
     }
 
+    /// Sends the batch of a record without waiting for the rest of `linger.ms`.
+    pub fn stop_lingering(&self, record: &DeliveryHandle) {
+        self.inner.accumulator.stop_lingering(&record.completion);
+    }
+
     /// Returns the topics with records that are not delivered yet, and have not failed.
     pub fn pending_topics(&self) -> BTreeSet<Arc<str>> {
         self.inner.accumulator.pending_topics()

@@ -306,6 +306,8 @@ impl Consumer {
 
     fn _next_ready(&self, py: Python<'_>) -> PyResult<Option<Py<Record>>> {
         self.check_open(py)?;
+        // `list(consumer)` runs no Python code that would notice Ctrl-C.
+        py.check_signals()?;
         if self.style.should_yield() {
             return Ok(None);
         }

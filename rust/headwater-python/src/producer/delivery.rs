@@ -1,8 +1,8 @@
 //! Reports delivered and failed records to Python: by callbacks on the polling thread, or by a `Delivery` to wait for.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
@@ -327,6 +327,7 @@ fn reject_coroutine(result: Bound<'_, PyAny>) -> PyResult<()> {
 #[pyclass(frozen, module = "headwater.types")]
 pub(crate) struct Delivery {
     handle: DeliveryHandle,
+    producer: Weak<Producer>,
     reports: Arc<Reports>,
     /// Whether the program has asked for the result.
     is_claimed: AtomicBool,
@@ -335,13 +336,26 @@ pub(crate) struct Delivery {
 }
 
 impl Delivery {
-    pub(crate) fn new(handle: DeliveryHandle, reports: Arc<Reports>, style: &Style) -> Self {
+    pub(crate) fn new(
+        handle: DeliveryHandle,
+        producer: &Arc<Producer>,
+        reports: Arc<Reports>,
+        style: &Style,
+    ) -> Self {
         Self {
             handle,
+            producer: Arc::downgrade(producer),
             reports,
             is_claimed: AtomicBool::new(false),
             style: style.clone(),
             owner: OwnerProcess::current(),
+        }
+    }
+
+    /// A caller that waits adds no more records, so lingering would only delay it.
+    fn stop_lingering(&self) {
+        if let Some(producer) = self.producer.upgrade() {
+            producer.stop_lingering(&self.handle);
         }
     }
 }
@@ -384,6 +398,9 @@ impl Delivery {
         }
         self.owner.check("Delivery")?;
         let timeout = timeout.map(Into::into);
+        if timeout != Some(Duration::ZERO) {
+            self.stop_lingering();
+        }
         let waited = self.style.block(py, async {
             let Some(timeout) = timeout else { return self.handle.wait().await };
             tokio::time::timeout(timeout, self.handle.wait()).await.unwrap_or_else(|_| {
@@ -420,6 +437,7 @@ impl Delivery {
 
     fn _wait(slf: &Bound<'_, Self>) -> Outcome {
         call(slf, async |py, this| {
+            this.stop_lingering();
             this.handle.wait().await.ok();
             this.result(py, None)
         })

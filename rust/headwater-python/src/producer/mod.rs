@@ -46,7 +46,7 @@ use crate::{dropped, hints, mistakes, provided};
 /// Default time that `close` waits for records in flight.
 const CLOSE_TIMEOUT: Timeout = Timeout(Duration::from_secs(120));
 
-/// How often `produce_many` checks whether other asyncio tasks should run.
+/// How often `produce_many` checks for Ctrl-C, and whether other asyncio tasks should run.
 const RECORDS_PER_TIME_CHECK: usize = 64;
 
 /// Sends records.
@@ -241,6 +241,7 @@ impl Producer {
                 }
                 count += 1;
                 if count % RECORDS_PER_TIME_CHECK == 0 {
+                    py.check_signals()?;
                     this.style.yield_if_due().await;
                 }
             }
@@ -563,7 +564,8 @@ impl Producer {
         match appended {
             Ok(None) => Ok(Some(py.None())),
             Ok(Some(handle)) => {
-                Delivery::new(handle, Arc::clone(&self.reports), &self.style).into_py_any(py).map(Some)
+                let reports = Arc::clone(&self.reports);
+                Delivery::new(handle, &self.inner, reports, &self.style).into_py_any(py).map(Some)
             }
             Err(ProduceError::WouldBlock(_)) => Ok(None),
             Err(error) => Err(not_appended(py, error, self.inner.config())),

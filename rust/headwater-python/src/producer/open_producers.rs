@@ -72,9 +72,11 @@ pub(crate) async fn deliver(producers: Vec<Arc<Producer>>) -> PyResult<()> {
 /// Returns a message if records were lost because the program did not call `close` or `flush`, which would have raised
 /// or run the callbacks. `sent` is the result of the last wait for them.
 pub(crate) fn loss(producer: &Producer, reports: &Reports, sent: Result<(), ClientError>) -> Option<String> {
-    // The records of a transaction that was not committed are not expected to arrive.
     if producer.config().transactional_id.is_some() {
-        return None;
+        // A commit has raised the other failures, or an abort has accepted them.
+        let message = "a producer has ended inside a transaction, so its records were aborted"
+            .with_hint("call commit_transaction() or abort_transaction() before the end");
+        return matches!(sent, Err(ClientError::Misuse(_))).then(|| message.to_lines());
     }
     let unclaimed = reports.take_unclaimed_failures(producer).map(|(_, error)| error);
     let error = sent.err().or(unclaimed).or(reports.take_unreported_error());
