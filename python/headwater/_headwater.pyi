@@ -67,6 +67,7 @@ __all__ = [
     "RowDecoder",
     "RowGroups",
     "SchemaCache",
+    "SchemaComparison",
     "ShareConsumer",
     "TableColumns",
     "TableFile",
@@ -108,8 +109,10 @@ __all__ = [
     "replica_end_offset",
     "report_loss",
     "run_cli",
+    "selected_records",
     "selected_topics",
     "set_stop_check",
+    "span_of_records",
     "sql_type_of_text",
     "start_backup",
     "start_backup_check",
@@ -382,8 +385,9 @@ class Producer:
                 values in it are written as by `send_arrow`. NaN, `NaT` and `pandas.NA` become null.
             key: like `value`, but a number, a time or a UUID is plain text, such as `7`. None and NaN mean no key.
             headers: pairs of name and value; order and duplicates are kept.
-            partition: default: chosen by the murmur2 hash of the key, as in the Java client; records without a key go
-                to the same partition until their batch is full.
+            partition: default: chosen by the hash of the key, as in the Java client, or with the setting
+                `partitioner="consistent_random"` as in librdkafka. Records without a key go to the same partition
+                until their batch is full.
             timestamp: milliseconds since the epoch, or a datetime with a time zone; default: now. `retention.ms` of the
                 topic counts from this time. For older records, a later call issues a `RuntimeWarning`, once per topic.
             on_delivery: called with (error or None, metadata) when the record is delivered or has failed, on a thread
@@ -455,7 +459,7 @@ class Producer:
         A table that was read from a topic can be sent as it is. The columns of the record do not become fields:
         `__key`, `__headers` and `__timestamp` are the defaults of those arguments, and `__tombstone` marks tombstones.
         So the records get the current time unless the table has `__timestamp`. To keep the partitions, read
-        `__partition`, and pass `partition="__partition"`. `value="__value"` sends the original bytes.
+        `__partition`, and pass `partition="__partition"`. `headwater.copy` sends records back unchanged.
 
         Args:
             topic: name of the topic; None reads it from the column `__topic`, or with `value` also from `topic`.
@@ -1701,6 +1705,19 @@ class SchemaCache:
     Without `keeps_own`, that only applies to a registry at a URL, which the client settings may name too.
     """
     def __new__(cls, schema_registry: _Registry | None, *, keeps_own: bool = True) -> Self: ...
+
+@final
+class SchemaComparison:
+    """The registries of the source and the target of a copy. Each is given as a cluster and its options. Internal."""
+    def __new__(cls, topic: str, source: tuple[Any, ReadOptions], target: tuple[Any, ReadOptions]) -> Self: ...
+    def first_difference(self, rows: TableRows) -> tuple[str, str | None, str | None] | None:
+        """Returns a schema id of these raw records that the registries disagree on, and its schema in each."""
+
+def span_of_records(rows: TableRows) -> tuple[int, int, int] | None:
+    """Returns the partition of raw records, the offset after the last one, and the oldest timestamp in ms. Internal."""
+
+def selected_records(rows: TableRows, plan: Plan) -> TableRows:
+    """Returns those of the raw records that match the `filter` and the `search` of a plan. Internal."""
 
 def variants_from_json(rows: object) -> TableRows:
     """Returns the columns `value` and `metadata` of Spark's variants for the column `json`. Internal."""

@@ -88,6 +88,11 @@ class ReadOptions:
     end: Position | None = _option(Reader.EXPORT, is_text=True)
     grace: Duration | None = _option(Reader.SCAN, is_text=True)
     partitions: Sequence[int] | None = _option(Reader.LAKE_SINK)
+    filter: str | None = _option(Reader.SCAN, is_text=True)
+    search: str | None = _option(Reader.SCAN, is_text=True)
+    search_in: str | None = _option(
+        Reader.SCAN, public_type="Literal['all', 'key', 'value', 'headers'] | None", is_text=True
+    )
     current_state: bool | None = _option(Reader.LAKE_SINK)
     value_format: str = _option(Reader.JOB, "auto", public_type="DataFormat | None", is_text=True)
     value_schema: Any = _option(Reader.POLL, public_type="Schema | None", is_text=True)
@@ -116,6 +121,13 @@ class ReadOptions:
         if not isinstance(self.current_state, bool | None):
             raise MisuseError("`current_state` must be True or False", arguments={"current_state": None})
         check_on_unknown_order(self.on_unknown_order)
+        if self.current_state and (self.filter or self.search):
+            name = "filter" if self.filter else "search"
+            raise MisuseError(
+                f"`{name}` cannot select the records of the current state, because it would miss changes and deletions",
+                hint="filter the rows of the result",
+                arguments={name: None},
+            )
         if isinstance(self.columns, str):
             raise MisuseError(f"`columns` expects a list of names, got {self.columns!r}", hint="write `[NAME, …]`")
 
@@ -175,6 +187,9 @@ class TableOptions(PollOptions, total=False):
 
 class ScanOptions(TableOptions, total=False):
     grace: Duration | None
+    filter: str | None
+    search: str | None
+    search_in: Literal["all", "key", "value", "headers"] | None
     sample: int | None
     lake: str | PathLike[str] | None
 

@@ -235,6 +235,10 @@ def scan(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOptions]) ->
             read with an end time then stops soon after it, and may miss records that are later than this. Default:
             it reads on to the last record.
         partitions: the partitions to read, in this order; default: all.
+        filter: conditions on the fields of the records, as in the console: `"customer.city = Oslo and price >= 10"`.
+            Other records are skipped before the types are inferred. Paths include an envelope, as in `after.city`.
+        search, search_in: a text that the records must contain, in upper or lower case, and where: "key", "value",
+            "headers", or by default "all".
         current_state: return only the last row of each key, without the keys that a tombstone or a change event has
             deleted. A record without a key is bad. Needs pyarrow, and memory for one row per key.
         value_format: "auto" recognizes the format, and "bytes" decodes nothing. "json", "avro", "protobuf" and
@@ -346,6 +350,12 @@ def _open(topic: str, cluster: Any, options: ReadOptions) -> Source:
         history = _open(topic, cluster, replace(options, current_state=None, columns=None))
         return CurrentState(history, options.columns, options)
     if options.lake is not None:
+        if options.filter or options.search:
+            name = "filter" if options.filter else "search"
+            problem = f"`{name}` tests the bytes of records, so it cannot be combined with `lake`"
+            raise MisuseError(
+                problem, hint="filter the rows, as with WHERE in SQL", arguments={name: None, "lake": None}
+            )
         require("pyarrow", "lake")
         from headwater.lake._readers.lakes import Lake, warn_of_missing_table
         from headwater.lake._readers.table_source import TableSource

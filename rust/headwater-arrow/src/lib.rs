@@ -73,6 +73,7 @@ pub use tables::options::{FieldSource, TableOptions};
 pub use tables::poll::{RawRange, Unread, decode_fetched};
 pub use tables::projection::{BytesLayout, Column, Projection, ProjectionError};
 pub use tables::requested_types::{as_requested, cast_batch};
+pub use tables::selector::{Search, SearchIn, Selector};
 pub use tables::survey::{RecordOptions, Survey};
 pub use tables::value_schema::ValueSchema;
 pub use types::ddl::DdlError;

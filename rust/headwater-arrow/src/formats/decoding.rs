@@ -67,12 +67,7 @@ impl Decoding {
     /// The registry has failed.
     pub fn has_key_schemas(&self, topic: &str) -> Result<bool, RegistryFailure> {
         let Some(registry) = &self.registry else { return Ok(false) };
-        let subject = format!("{topic}-key");
-        match registry.wait(registry.ids(&subject))? {
-            Ok(ids) => Ok(!ids.is_empty()),
-            Err(error) if matches!(error.status(), 403 | 404) => Ok(false),
-            Err(error) => Err(RegistryFailure::of(&error, &format!("subject `{subject}`"))),
-        }
+        Ok(!registry.ids_if_allowed(&format!("{topic}-key"))?.is_empty())
     }
 
     /// Returns whether records may name schemas of a registry.

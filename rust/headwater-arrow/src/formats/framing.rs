@@ -263,6 +263,15 @@ pub(super) fn inflate(bytes: &[u8], is_zlib: bool, limit: DecodeLimit) -> Result
     inflated.map_err(|error| format!("cannot be decompressed: {error}"))?.ok_or_else(|| TOO_LARGE.to_owned())
 }
 
+/// Returns the id in Confluent's framing, unless the first bytes of a key or value are unlikely to be one.
+pub(crate) fn plausible_schema_id(bytes: &[u8], header: Option<SchemaHeader<'_>>) -> Option<SchemaId> {
+    let frame = Frame::of(bytes, header)?;
+    match frame.name {
+        Name::Confluent(id) if frame.is_in_header || frame.name.is_plausible() => Some(id),
+        _ => None,
+    }
+}
+
 /// Explains why a key or a value that looks like a frame is not decoded.
 pub(super) fn may_be_number() -> Explanation {
     "its 8 bytes can be a number or have a schema".with_hint("choose a format such as `long` or `avro`")

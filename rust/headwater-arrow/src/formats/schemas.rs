@@ -196,17 +196,34 @@ impl Schemas {
         Ok(ids)
     }
 
+    /// Like [`Schemas::ids`], but a subject that does not exist or may not be read has none. Blocking.
+    pub(crate) fn ids_if_allowed(&self, subject: &str) -> Result<Vec<i64>, RegistryFailure> {
+        match self.wait(self.ids(subject))? {
+            Ok(ids) => Ok(ids),
+            Err(error) if matches!(error.status(), 403 | 404) => Ok(Vec::new()),
+            Err(error) => Err(RegistryFailure::of(&error, &format!("subject `{subject}`"))),
+        }
+    }
+
+    /// Returns the text of a schema in a form that can be compared; `None` if the id is unknown. Blocking.
+    ///
+    /// # Errors
+    /// The registry has failed.
+    pub fn normalized(&self, id: SchemaId) -> Result<Option<String>, RegistryFailure> {
+        match self.wait(self.get(id, DecodeLimit::default()))? {
+            Ok(schema) => Ok(Some(schema.normalized())),
+            Err(error) if error.is_not_found() => Ok(None),
+            Err(error) => Err(RegistryFailure::of(&error, &format!("schema {id}"))),
+        }
+    }
+
     /// Returns whether a version of a subject has this id. Fails if the registry does. Blocking.
     pub(super) fn has_id(&self, subject: &str, id: i32) -> Result<bool, RegistryFailure> {
         let key = (subject.to_owned(), id);
         if let Some(known) = self.shared.memberships.lock().get(&key) {
             return Ok(*known);
         }
-        let has_id = match self.wait(self.ids(subject))? {
-            Ok(ids) => ids.contains(&i64::from(id)),
-            Err(error) if matches!(error.status(), 403 | 404) => false,
-            Err(error) => return Err(RegistryFailure::of(&error, &format!("subject `{subject}`"))),
-        };
+        let has_id = self.ids_if_allowed(subject)?.contains(&i64::from(id));
         let mut memberships = self.shared.memberships.lock();
         if memberships.len() >= CACHED_MAX {
             memberships.clear();

@@ -11,10 +11,10 @@ use headwater_record::RecordView;
 
 use super::connect;
 use super::decoding::Decoding;
-use super::framing::{SchemaHeader, has_schema_id, may_be_number};
+use super::framing::{SchemaHeader, has_schema_id, may_be_number, plausible_schema_id};
 use super::options::{Encoding, Envelope, Format, Part};
 use super::reader::Reader;
-use super::schemas::Schemas;
+use super::schemas::{RegistryFailure, Schemas};
 use super::writer::Content;
 
 /// Decodes the keys or the values of records to JSON.
@@ -24,6 +24,7 @@ pub struct TextDecoder {
     allows_plain: bool,
     /// Whether the bytes alone decide the format.
     detects: bool,
+    registry: Option<Schemas>,
     /// The registry, until it has been asked for the subject of the topic.
     pending_registry: Option<Schemas>,
     /// The schema ids of that subject, and of the records that were decoded.
@@ -37,13 +38,15 @@ impl TextDecoder {
         let allows_plain = matches!(format, Format::Auto | Format::Json | Format::String)
             && definition.is_none()
             && !decoding.envelope.is_some_and(Envelope::is_opened);
-        let reader = Reader::new(decoding, part, false);
+        // Only as a row does a line of CSV have fields.
+        let reader = Reader::new(decoding, part, format == Format::Csv);
         let detects = format == Format::Auto && definition.is_none();
         TextDecoder {
             reader,
             part,
             allows_plain,
             detects,
+            registry: decoding.registry.clone(),
             pending_registry: decoding.registry.clone(),
             used: BTreeSet::new(),
         }
@@ -56,18 +59,47 @@ impl TextDecoder {
         self
     }
 
-    async fn uses(&mut self, topic: &str, id: i64) -> Result<bool, Explanation> {
-        if let Some(registry) = self.pending_registry.take_if(|_| !self.used.contains(&id)) {
+    /// Returns the schema id that only the bytes suggest.
+    fn detected_id(&self, bytes: &[u8], header: Option<SchemaHeader<'_>>) -> Option<i64> {
+        self.reader.schema_number(bytes, header).filter(|_| self.detects && header.is_none()).map(i64::from)
+    }
+
+    /// Returns whether the bytes name a schema, but are not known to be more than a number.
+    fn may_be_number(&self, bytes: &[u8], id: Option<i64>) -> bool {
+        bytes.len() == size_of::<i64>() && id.is_some_and(|id| !self.used.contains(&id))
+    }
+
+    fn needs_registry(&self, bytes: &[u8], header: Option<SchemaHeader<'_>>) -> bool {
+        match self.detected_id(bytes, header) {
+            Some(..=0) => false,
+            id if self.may_be_number(bytes, id) => self.pending_registry.is_some(),
+            _ => self.reader.missing(bytes, header).is_some(),
+        }
+    }
+
+    /// Asks the registry for what [`TextDecoder::read`] needs.
+    async fn look_up(
+        &mut self,
+        topic: &str,
+        bytes: &[u8],
+        header: Option<SchemaHeader<'_>>,
+    ) -> Result<(), RegistryFailure> {
+        let id = self.detected_id(bytes, header);
+        if self.may_be_number(bytes, id)
+            && let Some(registry) = self.pending_registry.take()
+        {
             let subject = format!("{topic}-{}", self.part.name());
             match registry.ids(&subject).await {
                 Ok(ids) => self.used.extend(ids),
                 Err(error) if matches!(error.status(), 403 | 404) => {}
-                Err(error) => {
-                    return Err(error.context(&format!("cannot get subject `{subject}` from the registry")));
-                }
+                Err(error) => return Err(RegistryFailure::of(&error, &format!("subject `{subject}`"))),
             }
         }
-        Ok(self.used.contains(&id))
+        let missing = self.reader.missing(bytes, header).filter(|_| !self.may_be_number(bytes, id));
+        match missing {
+            Some(missing) => self.reader.look_up(missing).await,
+            None => Ok(()),
+        }
     }
 
     /// Returns the JSON text or the reason why the record is bad; `None` if the part is null or needs no decoding.
@@ -86,32 +118,57 @@ impl TextDecoder {
         };
         let header =
             SchemaHeader::find(self.part, record.headers.iter().map(|header| (header.key, header.value)));
-        let id = self
-            .reader
-            .schema_number(bytes, header)
-            .filter(|_| self.detects && header.is_none())
-            .map(i64::from);
-        match id {
-            // Registries count from 1.
-            Some(..=0) => return Ok(None),
-            Some(id) if bytes.len() == size_of::<i64>() && !self.uses(topic, id).await? => {
-                return Ok(Some(Err(may_be_number())));
-            }
-            _ => {}
+        if self.needs_registry(bytes, header) {
+            self.look_up(topic, bytes, header).await.map_err(|failure| failure.explain())?;
         }
-        if let Some(id) = self.reader.missing(bytes, header) {
-            self.reader.look_up(id).await.map_err(|failure| failure.explain())?;
+        Ok(self.read(bytes, header))
+    }
+
+    /// Like [`TextDecoder::decode`], for one key or value. Blocking.
+    pub(crate) fn decode_blocking(
+        &mut self,
+        topic: &str,
+        bytes: &[u8],
+        header: Option<SchemaHeader<'_>>,
+    ) -> Result<Option<Result<Vec<u8>, Explanation>>, RegistryFailure> {
+        if self.needs_registry(bytes, header)
+            && let Some(registry) = self.registry.clone()
+        {
+            registry.wait(self.look_up(topic, bytes, header))??;
+        }
+        Ok(self.read(bytes, header))
+    }
+
+    /// Returns whether a key or value that is bad may be valid with a schema that the registry has not returned.
+    pub(crate) fn lacks_schema(&self, bytes: &[u8], header: Option<SchemaHeader<'_>>) -> bool {
+        self.detects
+            && !self.may_be_number(bytes, self.detected_id(bytes, header))
+            && plausible_schema_id(bytes, header).is_some_and(|id| self.reader.schema(id).is_none())
+    }
+
+    fn read(
+        &mut self,
+        bytes: &[u8],
+        header: Option<SchemaHeader<'_>>,
+    ) -> Option<Result<Vec<u8>, Explanation>> {
+        let id = self.detected_id(bytes, header);
+        // Registries count from 1.
+        if matches!(id, Some(..=0)) {
+            return None;
+        }
+        if self.may_be_number(bytes, id) {
+            return Some(Err(may_be_number()));
         }
         // A large value that is plain text needs no decoding, so it is not bad.
         if self.reader.is_too_large(bytes) && self.allows_plain && is_plain(bytes, header) {
-            return Ok(None);
+            return None;
         }
-        Ok(match self.reader.read(bytes, header).inspect(|_| self.used.extend(id)) {
+        match self.reader.read(bytes, header).inspect(|_| self.used.extend(id)) {
             Ok((Content::Json(text), _)) => (*text != *bytes).then(|| Ok(text.into_owned())),
             Ok((Content::Datum { datum, .. }, _)) => Some(Ok(datum.to_json())),
             Ok((Content::Consumed { .. }, _)) => None,
             Err(reason) => Some(Err(reason)),
-        })
+        }
     }
 }
 

@@ -81,7 +81,7 @@ impl<'a> InferenceScan<'a> {
     ) -> Result<(), ScanError> {
         let InferenceScan { table, plan, .. } = *self;
         let extent = plan.extent_in(source)?;
-        let reads_all = self.sample.is_none() && plan.filter() == (i64::MIN..=i64::MAX, None);
+        let reads_all = self.sample.is_none() && plan.filter() == (i64::MIN..=i64::MAX, None, None);
         let can_use_cache = reads_all && *inferred == Inferred::default();
         let cache = self.cache.filter(|_| can_use_cache);
         let cache = cache.and_then(|(cache, id)| Some((cache, Key::new(id, table, &extent)?)));
@@ -330,8 +330,8 @@ impl Pass<'_, '_> {
         summary.last_record = last_record.or(summary.last_record);
         self.summary.stored_bytes += piece.stored.bytes();
         let is_empty = self.records_left == records_left_before;
-        if is_empty && self.scan.plan.keys.is_some() {
-            // No record has a requested key. Caching zero rows lets the scan skip the piece, and takes no memory.
+        if is_empty && self.scan.plan.is_selective() {
+            // No record is selected. Caching zero rows lets the scan skip the piece, and takes no memory.
             self.read_cache.add_rows(piece.partition, piece.offsets.clone(), Vec::new());
             return Ok(());
         }

@@ -14,6 +14,7 @@ use crate::sources::topic_state::Needs;
 use crate::tables::decoder::{BatchLimits, Decoder};
 use crate::tables::key_set::KeySet;
 use crate::tables::projection::{BytesLayout, Projection};
+use crate::tables::selector::Selector;
 
 /// A scan: which records, as which columns, in batches of which size. Cheap to clone.
 #[derive(Clone)]
@@ -28,6 +29,8 @@ pub struct ScanPlan {
     pub partitions: Option<Vec<i32>>,
     /// The keys of the records to read (default: all).
     pub keys: Option<KeySet>,
+    /// The search and the filter that the records must match (default: none).
+    pub selector: Option<Selector>,
     /// How far a record's timestamp can be behind that of an earlier record of its partition, in ms. With it, an end
     /// time ends the read (default: any distance).
     pub grace_ms: Option<i64>,
@@ -49,8 +52,8 @@ pub struct ScanPlan {
     pub progress: Progress,
 }
 
-/// The timestamps and the keys that a pass selects within its offsets.
-pub(super) type RecordFilter = (RangeInclusive<i64>, Option<KeySet>);
+/// What selects the records of a pass within its offsets.
+pub(super) type RecordFilter = (RangeInclusive<i64>, Option<KeySet>, Option<Selector>);
 
 impl Default for ScanPlan {
     fn default() -> ScanPlan {
@@ -60,6 +63,7 @@ impl Default for ScanPlan {
             end: ScanBound::default(),
             partitions: None,
             keys: None,
+            selector: None,
             grace_ms: None,
             on_data_loss: OnDataLoss::FAIL,
             needs: None,
@@ -81,19 +85,27 @@ impl ScanPlan {
     }
 
     pub(super) fn filter(&self) -> RecordFilter {
-        (self.times(), self.keys.clone())
+        (self.times(), self.keys.clone(), self.selector.clone())
+    }
+
+    /// Returns whether the keys or the contents of the records decide which of them it reads.
+    pub(super) fn is_selective(&self) -> bool {
+        self.keys.is_some() || self.selector.is_some()
     }
 
     /// Returns a decoder for the records of the plan.
     pub(super) fn decoder(&self, projection: Projection, limits: BatchLimits) -> Decoder {
-        Decoder::new(projection, limits).with_times(self.times()).with_keys(self.keys.clone())
+        Decoder::new(projection, limits)
+            .with_times(self.times())
+            .with_keys(self.keys.clone())
+            .with_selector(self.selector.as_ref())
     }
 
     /// Returns a plan for all records of the topic; `None` if this is one.
     pub fn whole_topic(&self) -> Option<ScanPlan> {
         let whole = self.without_bounds();
         let is_bounded = self.start != whole.start || self.end != whole.end;
-        (is_bounded || self.partitions.is_some() || self.keys.is_some()).then_some(whole)
+        (is_bounded || self.partitions.is_some() || self.is_selective()).then_some(whole)
     }
 
     /// Returns a plan that reads in the same way, but selects all records.

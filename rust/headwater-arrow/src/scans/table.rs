@@ -505,7 +505,9 @@ impl Table {
     fn finish_inference(&self, mut inferred: Inferred) -> Result<&Arc<Inferred>, ScanError> {
         let options = self.options()?;
         let lacks_fields = inferred.records == 0 || options.infers(Part::Value) && !inferred.has_values();
-        if let Some(whole) = self.records.whole_topic().filter(|_| lacks_fields) {
+        // An exported table keeps its columns, so it must not get those of records that it leaves out.
+        let may_borrow = self.earlier.is_none() || self.records.plan().selector.is_none();
+        if let Some(whole) = self.records.whole_topic().filter(|_| lacks_fields && may_borrow) {
             whole.pass(Activity::Searching, |plan, source, read_cache| {
                 let scan =
                     InferenceScan { sample: Some(SAMPLE_IF_EMPTY), ..InferenceScan::new(options, plan) };

@@ -25,6 +25,7 @@ mod input;
 pub(crate) mod json;
 mod keys;
 mod numbers;
+pub mod originals;
 mod plan;
 pub mod spelling;
 mod topics;

@@ -1,8 +1,8 @@
 //! Decodes raw Kafka batches into Arrow batches.
 //!
 //! The decoder gets a range of whole Kafka batches and fills columns until they are full or the range is used up. It
-//! can pause between any two records. It skips records outside the requested offsets, times and keys, control batches,
-//! and records of aborted transactions.
+//! can pause between any two records. It skips records outside the requested offsets, times and keys, those that
+//! a selector rejects, control batches, and records of aborted transactions.
 
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
@@ -20,6 +20,7 @@ use super::error::DecodeError;
 use super::key_set::KeySet;
 use super::projection::Projection;
 use super::records::{Block, Columns};
+use super::selector::{Matcher, Selector};
 use super::survey::Survey;
 use super::value_decoder::Version;
 use crate::formats::csv::Csv;
@@ -64,6 +65,7 @@ pub struct Decoder {
     limits: BatchLimits,
     times: RangeInclusive<i64>,
     keys: Option<KeySet>,
+    matcher: Option<Box<Matcher>>,
     csv: Option<Arc<Csv>>,
     columns: Columns,
     buffer: DecompressBuffer,
@@ -117,6 +119,7 @@ impl Decoder {
             },
             times: i64::MIN..=i64::MAX,
             keys: None,
+            matcher: None,
             csv: projection.csv.clone(),
             columns: Columns::new(projection),
             buffer: DecompressBuffer::new(),
@@ -134,6 +137,11 @@ impl Decoder {
     /// Limits the decoder to records with these keys.
     pub(crate) fn with_keys(self, keys: Option<KeySet>) -> Decoder {
         Decoder { keys, ..self }
+    }
+
+    /// Limits the decoder to the records that `selector` accepts.
+    pub(crate) fn with_selector(self, selector: Option<&Selector>) -> Decoder {
+        Decoder { matcher: selector.map(|selector| Box::new(selector.matcher())), ..self }
     }
 
     /// Makes the decoder add all its records to `survey`.
@@ -156,6 +164,7 @@ impl Decoder {
             limits: self.limits,
             times,
             keys: self.keys.clone(),
+            matcher: self.matcher.as_ref().map(|own| Box::new(own.selector.matcher())),
             csv: self.csv.clone(),
             columns,
             buffer: DecompressBuffer::new(),
@@ -273,13 +282,16 @@ impl Decoder {
                 let before = self.columns.rows();
                 let context =
                     FillContext { columns: &mut self.columns, limits: self.limits, buffer: &self.buffer };
-                let filter = Filter {
+                let mut filter = Filter {
                     offsets: input.range.clone(),
                     times: self.times.clone(),
                     keys: self.keys.as_ref(),
+                    matcher: self.matcher.as_deref_mut(),
+                    topic: &input.topic,
+                    partition: input.partition,
                     csv: self.csv.as_deref(),
                 };
-                let filled = context.fill(&input.raw.bytes, &mut input.block, &filter, open);
+                let filled = context.fill(&input.raw.bytes, &mut input.block, &mut filter, open);
                 let rows = self.columns.rows() - before;
                 let timestamp_type = open.header.timestamp_type() as i32;
                 self.columns.note_run(&input.topic, input.partition, timestamp_type, rows);
@@ -288,6 +300,7 @@ impl Decoder {
                     StopReason::TooLarge(offset) => {
                         return Err(input.too_large(offset..offset + 1, self.limits));
                     }
+                    StopReason::Undecided(error) => return Err(*error),
                     StopReason::BatchEnd | StopReason::RunFull => input.close_batch(&mut self.position),
                 }
             }
@@ -435,6 +448,9 @@ struct Filter<'a> {
     offsets: Range<i64>,
     times: RangeInclusive<i64>,
     keys: Option<&'a KeySet>,
+    matcher: Option<&'a mut Matcher>,
+    topic: &'a Arc<str>,
+    partition: i32,
     /// The format whose header is left out.
     csv: Option<&'a Csv>,
 }
@@ -451,7 +467,7 @@ impl FillContext<'_> {
         self,
         raw: &Bytes,
         raw_block: &mut Option<Block>,
-        filter: &Filter<'_>,
+        filter: &mut Filter<'_>,
         open: &mut OpenBatch,
     ) -> Result<StopReason, BatchError> {
         let FillContext { columns, limits, buffer } = self;
@@ -496,13 +512,15 @@ enum StopReason {
     Limit(RecordPosition, i64),
     /// The headers of the record at this offset make it too large for any batch.
     TooLarge(i64),
+    /// The selector cannot tell whether a record matches.
+    Undecided(Box<DecodeError>),
 }
 
 /// Replaces `run` with the next requested records.
 fn take_run<'a>(
     columns: &Columns,
     limits: BatchLimits,
-    filter: &Filter<'_>,
+    filter: &mut Filter<'_>,
     records: &mut RecordIter<'a>,
     run: &mut Vec<RecordView<'a>>,
 ) -> Result<TakenRun, BatchError> {
@@ -522,6 +540,15 @@ fn take_run<'a>(
             || filter.csv.is_some_and(|csv| record.value.is_some_and(|value| csv.is_header(value)))
         {
             continue;
+        }
+        if let Some(matcher) = &mut filter.matcher {
+            let place = (filter.topic, filter.partition, record.offset);
+            let headers = || record.headers.iter().map(|header| (header.key, header.value));
+            match matcher.matches(place, [record.key, record.value], headers) {
+                Ok(true) => {}
+                Ok(false) => continue,
+                Err(error) => return Ok(TakenRun { size, stopped: StopReason::Undecided(Box::new(error)) }),
+            }
         }
         let grown = size + columns.size_of(&record);
         let row = rows + run.len();

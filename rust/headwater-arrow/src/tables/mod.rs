@@ -29,6 +29,7 @@ pub(crate) mod records;
 pub(crate) mod requested_types;
 pub(crate) mod schema_rows;
 pub(crate) mod selection;
+pub(crate) mod selector;
 mod stored;
 pub(crate) mod survey;
 pub(crate) mod value_decoder;

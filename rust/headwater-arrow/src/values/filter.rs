@@ -52,6 +52,7 @@ impl FromStr for FieldFilter {
             let operator = operator.ok_or_else(|| expected("=, !=, <, <=, >, >= or ~", rest))?;
             rest = &rest[operator.len()..];
             let (operand, is_quoted) = word(&mut rest, "=<>~").ok_or_else(|| expected("a value", rest))?;
+            check_spelling(&path[0], &operand, is_quoted)?;
             if path.len() > PATH_MAX || conditions.len() == CONDITIONS_MAX {
                 return Err(format!(
                     "can have {CONDITIONS_MAX} conditions, each with {PATH_MAX} levels of fields"
@@ -67,6 +68,21 @@ impl FromStr for FieldFilter {
             }
         }
     }
+}
+
+/// Rejects what a keyboard or a habit has written, and what would silently match nothing.
+fn check_spelling(field: &str, operand: &str, is_quoted: bool) -> Result<(), Explanation> {
+    const CURLY_QUOTES: [char; 5] = ['“', '”', '‘', '’', '„'];
+    if field.starts_with(CURLY_QUOTES) || !is_quoted && operand.starts_with(CURLY_QUOTES) {
+        return Err("has a curly quote".with_hint("write straight quotes, as in `city = \"New York\"`"));
+    }
+    let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    if !is_quoted && operand.contains(',') && operand.trim_start_matches('-').split([',', '.']).all(is_digits)
+    {
+        return Err(format!("has a comma in the number `{operand:.40}`")
+            .with_hint("write numbers like `1.5` or `1500`, or put a text in quotes"));
+    }
+    Ok(())
 }
 
 /// Takes a text in quotes, or one that ends at a space or one of `ends`. Also returns whether it had quotes.
@@ -89,6 +105,11 @@ fn word(rest: &mut &str, ends: &str) -> Option<(String, bool)> {
 }
 
 impl FieldFilter {
+    /// Returns whether a condition tests the key, or else whether one tests the value.
+    pub(crate) fn reads(&self, is_key: bool) -> bool {
+        self.0.iter().any(|condition| (condition.path[0] == "__key") == is_key)
+    }
+
     /// Returns whether a record matches. Paths lead into the value, unless they begin with `__key`, `__value` or `$`.
     pub fn matches(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> bool {
         self.0.iter().all(|condition| {

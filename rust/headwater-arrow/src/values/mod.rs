@@ -11,6 +11,7 @@ pub(crate) mod numbers;
 pub(crate) mod scalar;
 pub(crate) mod search;
 pub(crate) mod stored;
+pub(crate) mod text_search;
 pub(crate) mod time_zone;
 pub(crate) mod times;
 pub(crate) mod variant;

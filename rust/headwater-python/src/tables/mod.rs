@@ -15,6 +15,7 @@ pub(crate) mod inference;
 pub(crate) mod inspect;
 pub(crate) mod loss;
 pub(crate) mod ordering;
+pub(crate) mod originals;
 pub(crate) mod own_records;
 pub(crate) mod plan;
 pub(crate) mod preview;

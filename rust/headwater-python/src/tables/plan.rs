@@ -332,6 +332,7 @@ impl Plan {
 
         let mut columns = read.table(!is_exact, |given| origin.registry(py, given))?;
         columns.decoding.limit = origin.limit();
+        scan.selector = read.selector(&columns, &origin)?;
         if !is_exact {
             columns = columns.with_event_fields();
         }

@@ -4,8 +4,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use headwater_arrow::{
-    BadRows, BatchLimits, Envelope, OnDataLoss, Part, ReadAs, ScanBound, ScanPlan, Schemas, TableArguments,
-    TableOptions,
+    BadRows, BatchLimits, Envelope, OnDataLoss, Part, ReadAs, ScanBound, ScanPlan, Schemas, Search, SearchIn,
+    Selector, TableArguments, TableOptions,
 };
 use pyo3::conversion::FromPyObjectOwned;
 use pyo3::intern;
@@ -59,6 +59,9 @@ read_options! {
     end: Bound<'py, PyAny> = object,
     grace: Duration = duration::read,
     partitions: Vec<i32> = typed("a list of numbers"),
+    filter: String = text,
+    search: String = text,
+    search_in: SearchIn = word,
     value_format: Option<ReadAs> = value_format,
     value_schema: Bound<'py, PyAny> = object,
     key_format: ReadAs = word,
@@ -114,6 +117,18 @@ impl<'py> ReadOptions<'py> {
         })
     }
 
+    /// Returns the search and the filter, for the records of a table with these options.
+    pub(super) fn selector(&self, table: &TableOptions, origin: &Origin) -> PyResult<Option<Selector>> {
+        let place = self.search_in.unwrap_or_default();
+        let search = Search::new(self.search.as_deref(), place, self.filter.as_deref());
+        let Some(search) = search.map_err(|problem| misuse(self.py, &problem))? else { return Ok(None) };
+        let mut decoding = table.decoding.clone();
+        if decoding.registry.is_none() {
+            decoding.registry = origin.registry(self.py, self.schema_registry.as_ref())?;
+        }
+        Ok(Some(Selector::new(search, &decoding, self.bad_rows)))
+    }
+
     /// Returns the options that choose the columns. Calls `registry` with `schema_registry` if a format needs one.
     ///
     /// See [`TableArguments::surveys`] for `surveys`.
@@ -125,6 +140,8 @@ impl<'py> ReadOptions<'py> {
         let py = self.py;
         let value_format = self.value_format.flatten();
         let value_schema = self.value_schema.clone();
+        // A search or a filter uses the registry with any format.
+        let selects = self.filter.is_some() || self.search.is_some();
         let arguments = TableArguments {
             columns: self.columns.clone(),
             csv_delimiter: self.csv_delimiter.clone(),
@@ -133,7 +150,7 @@ impl<'py> ReadOptions<'py> {
             value: values::part(py, Part::Value, value_format, value_schema, values::value_schema)?,
             key: values::part(py, Part::Key, self.key_format, self.key_schema.clone(), values::key_type)?,
             sample: self.sample,
-            names_registry: schema_registry::is_named(self.schema_registry.as_ref()),
+            names_registry: schema_registry::is_named(self.schema_registry.as_ref()) && !selects,
             allows_unused: value_format.is_none(),
             omits_metadata: !self.include_metadata.unwrap_or(false),
             surveys,

@@ -1,0 +1,124 @@
+//! Batches of undecoded records on their way to another topic, and what must be checked before they are sent.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use arrow_array::cast::AsArray;
+use arrow_array::types::{Int32Type, Int64Type, TimestampMillisecondType};
+use arrow_array::{Array, BinaryArray, BooleanArray, ListArray, RecordBatch};
+use arrow_schema::ArrowError;
+use headwater_registry::SchemaId;
+
+use crate::formats::framing::{SchemaHeader, plausible_schema_id};
+use crate::formats::options::Part;
+use crate::formats::schemas::{RegistryFailure, Schemas};
+use crate::tables::error::DecodeError;
+use crate::tables::projection::{BytesLayout, Projection};
+use crate::tables::selector::{Header, Selector};
+
+/// Records of one partition, with the columns `key`, `value`, `partition`, `offset`, `timestamp` and `headers` of a raw
+/// scan.
+pub struct Originals<'a> {
+    batch: &'a RecordBatch,
+    /// The keys and the values.
+    parts: [&'a BinaryArray; 2],
+    partitions: &'a [i32],
+    offsets: &'a [i64],
+    timestamps: &'a [i64],
+    headers: &'a ListArray,
+}
+
+impl<'a> Originals<'a> {
+    /// Finds the columns.
+    ///
+    /// # Errors
+    /// A column is missing, or has another type than in a raw scan.
+    pub fn new(batch: &'a RecordBatch) -> Result<Originals<'a>, ArrowError> {
+        let raw = Projection::all(BytesLayout::Binary);
+        let column = |name: &str| {
+            let expected = raw.schema().field_with_name(name)?.data_type();
+            let found = batch.column_by_name(name).filter(|column| column.data_type() == expected);
+            found
+                .ok_or_else(|| ArrowError::SchemaError(format!("expected the column `{name}` of a raw scan")))
+        };
+        Ok(Originals {
+            batch,
+            parts: [column("key")?.as_binary::<i32>(), column("value")?.as_binary::<i32>()],
+            partitions: column("partition")?.as_primitive::<Int32Type>().values(),
+            offsets: column("offset")?.as_primitive::<Int64Type>().values(),
+            timestamps: column("timestamp")?.as_primitive::<TimestampMillisecondType>().values(),
+            headers: column("headers")?.as_list::<i32>(),
+        })
+    }
+
+    /// Returns the partition of the last record, and the offset after it.
+    pub fn end(&self) -> Option<(i32, i64)> {
+        Some((*self.partitions.last()?, *self.offsets.last()? + 1))
+    }
+
+    /// Returns the smallest timestamp, in ms.
+    pub fn oldest_ms(&self) -> Option<i64> {
+        self.timestamps.iter().copied().min()
+    }
+
+    /// Returns the records that a selector accepts. Blocking.
+    ///
+    /// # Errors
+    /// The registry has failed, or lacks a schema.
+    pub fn selected(&self, topic: &Arc<str>, selector: &Selector) -> Result<RecordBatch, DecodeError> {
+        let mut matcher = selector.matcher();
+        let mut matches = Vec::with_capacity(self.offsets.len());
+        for row in 0..self.offsets.len() {
+            let place = (topic, self.partitions[row], self.offsets[row]);
+            let stored = self.parts.map(|column| bytes_at(column, row));
+            matches.push(matcher.matches(place, stored, || headers_at(self.headers, row))?);
+        }
+        Ok(arrow_select::filter::filter_record_batch(self.batch, &BooleanArray::from(matches))?)
+    }
+
+    /// Returns the schema ids that the keys and the values name. Blocking.
+    ///
+    /// A number of 8 bytes looks like an id and a short record. It only counts if the subject of `topic` has that id.
+    ///
+    /// # Errors
+    /// The registry has failed.
+    pub fn schema_ids(
+        &self,
+        topic: &str,
+        registry: Option<&Schemas>,
+    ) -> Result<BTreeSet<SchemaId>, RegistryFailure> {
+        let mut ids = BTreeSet::new();
+        for (part, column) in [Part::Key, Part::Value].into_iter().zip(self.parts) {
+            let mut of_numbers = BTreeSet::new();
+            for row in 0..column.len() {
+                let Some(bytes) = bytes_at(column, row) else { continue };
+                let header = SchemaHeader::find(part, headers_at(self.headers, row));
+                match plausible_schema_id(bytes, header) {
+                    Some(SchemaId::Number(id)) if header.is_none() && bytes.len() == size_of::<i64>() => {
+                        of_numbers.insert(id);
+                    }
+                    id => ids.extend(id),
+                }
+            }
+            if let Some(registry) = registry.filter(|_| !of_numbers.is_empty()) {
+                let registered = registry.ids_if_allowed(&format!("{topic}-{}", part.name()))?;
+                of_numbers.retain(|id| registered.contains(&i64::from(*id)));
+                ids.extend(of_numbers.into_iter().map(SchemaId::Number));
+            }
+        }
+        Ok(ids)
+    }
+}
+
+fn bytes_at(column: &BinaryArray, row: usize) -> Option<&[u8]> {
+    column.is_valid(row).then(|| column.value(row))
+}
+
+fn headers_at(headers: &ListArray, row: usize) -> impl Iterator<Item = Header<'_>> {
+    let offsets = headers.value_offsets();
+    (offsets[row] as usize..offsets[row + 1] as usize).map(move |index| {
+        let pairs = headers.values().as_struct();
+        let name = pairs.column(0).as_string::<i32>().value(index);
+        (name.as_bytes(), bytes_at(pairs.column(1).as_binary::<i32>(), index))
+    })
+}
