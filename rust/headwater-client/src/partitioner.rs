@@ -1,8 +1,37 @@
 //! Chooses the partition of a record.
 //!
-//! Keys are hashed with murmur2, exactly as in Kafka's Java client and kafka-python, so all producers agree. Records
+//! Keys are hashed exactly as in Kafka's Java client and kafka-python, or on request as in librdkafka. Records
 //! without a key use the sticky partitioner of KIP-794, which stays with one partition for a batch's worth of bytes.
 //! Absent: the adaptive part of KIP-794 (preferring brokers with short queues).
+
+use headwater_record::crc32;
+
+/// How keys are hashed. The names are those of librdkafka's setting `partitioner`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Partitioner {
+    /// murmur2, as in Kafka's Java client.
+    Murmur2Random,
+    /// CRC-32, the default of librdkafka. An empty key counts as none.
+    ConsistentRandom,
+}
+
+impl Partitioner {
+    /// Returns the value of the setting.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Murmur2Random => "murmur2_random",
+            Self::ConsistentRandom => "consistent_random",
+        }
+    }
+
+    /// Returns the partition of a key among `count` partitions (at least one); `None` if any will do.
+    pub fn partition(self, key: &[u8], count: usize) -> Option<i32> {
+        match self {
+            Self::Murmur2Random => Some(partition_for_key(key, count)),
+            Self::ConsistentRandom => (!key.is_empty()).then(|| (crc32(key) % count.max(1) as u32) as i32),
+        }
+    }
+}
 
 /// Returns the 32-bit murmur2 hash of Kafka's clients (seed `0x9747b28c`).
 pub fn murmur2(data: &[u8]) -> u32 {

@@ -6,6 +6,7 @@ use super::value::{
     BUDGET, BYTES, COUNT, FLAG, FLAG_IF_SET, MILLISECONDS, RETRIES, TEXT_IF_SET, TIMEOUT, Value,
 };
 use super::{ClientConfig, ConfigError, settings};
+use crate::partitioner::Partitioner;
 
 /// How many replicas must have a record before it counts as delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,6 +50,14 @@ const COMPRESSION: Value<Compression> = Value {
     show: |codec| codec.to_string(),
 };
 
+const PARTITIONER: Value<Partitioner> = Value {
+    expects: "murmur2_random (as in Java) or consistent_random (as in librdkafka)",
+    parse: |text| {
+        [Partitioner::Murmur2Random, Partitioner::ConsistentRandom].into_iter().find(|one| one.name() == text)
+    },
+    show: |partitioner| partitioner.name().into(),
+};
+
 const IN_FLIGHT: Value<usize> = Value {
     expects: "a whole number from 1 to 1000",
     parse: |text| text.parse().ok().filter(|count| (1..=1000).contains(count)),
@@ -86,6 +95,8 @@ settings! {
         "transactional.id" transactional_id: Option<String> = None, TEXT_IF_SET;
         /// Milliseconds after which the broker aborts a transaction that the producer has left open.
         "transaction.timeout.ms" transaction_timeout_ms: u64 = 60_000, TIMEOUT;
+        /// How a key chooses its partition: `murmur2_random` as in Java and kafka-python, or `consistent_random` as in librdkafka, confluent-kafka and kcat.
+        "partitioner" partitioner: Partitioner = Partitioner::Murmur2Random, PARTITIONER;
         /// Whether keys are ignored when a partition is chosen.
         "partitioner.ignore.keys" partitioner_ignore_keys: bool = false, FLAG;
         /// Maximum number of topics per producer.

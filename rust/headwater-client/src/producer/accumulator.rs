@@ -27,7 +27,6 @@ use super::gate::{AppendGate, TransactionStamp};
 use crate::config::ProducerConfig;
 use crate::error::{Blocked, ClientError, ProduceError};
 use crate::metadata::TopicMetadata;
-use crate::partitioner::partition_for_key;
 
 /// A topic of one producer, looked up once. Cheap to clone.
 #[derive(Clone)]
@@ -266,8 +265,11 @@ impl Accumulator {
         }
         let (partition, sticky) = match (record.partition, record.key) {
             (Some(partition), _) => (partition, false),
-            (None, Some(key)) if !self.config.partitioner_ignore_keys => {
-                (partition_for_key(key, queues.len()), false)
+            (None, Some(key))
+                if !self.config.partitioner_ignore_keys
+                    && let Some(partition) = self.config.partitioner.partition(key, queues.len()) =>
+            {
+                (partition, false)
             }
             (None, _) => (self.sticky(topic, queues.len(), available), true),
         };
