@@ -51,6 +51,7 @@ __all__ = [
     "TopicPartition",
     "Topics",
     "__version__",
+    "copy",
     "export",
     "infer_schema",
     "replay",
@@ -71,6 +72,7 @@ if _typing.TYPE_CHECKING:
     from headwater import types as types
     from headwater._clients.types import TopicPartition
     from headwater._cluster.cluster import Cluster
+    from headwater._copy.run import copy
     from headwater._duckdb.live import watch_sql
     from headwater._duckdb.session import sql
     from headwater._replay import replay
@@ -86,6 +88,7 @@ else:
         "Topic": "_topic",
         "TopicPartition": "_clients.types",
         "Topics": "_topic",
+        "copy": "_copy.run",
         "export": "lake._exporter",
         "infer_schema": "_scans.scan",
         "replay": "_replay",

@@ -37,6 +37,7 @@ from headwater._clients.types import (
     TopicPartition,
 )
 from headwater._cluster.status import ClusterStatus, NodeStatus, PartitionStatus
+from headwater._copy.progress import CopyProgress
 from headwater._display.console_link import ConsoleLink
 from headwater._headwater import ArrowBatch, Delivery, InferredSchema, RecordMetadata
 from headwater._live.view import LiveView
@@ -54,6 +55,7 @@ __all__ = [
     "ConfigValue",
     "ConfigValues",
     "ConsoleLink",
+    "CopyProgress",
     "Delivery",
     "Duration",
     "FeatureLevel",

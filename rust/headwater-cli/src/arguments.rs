@@ -10,7 +10,7 @@ use crate::options::examples;
 /// The headings of the main help text, with their commands.
 const SUBJECTS: [(&str, &[&str]); 7] = [
     ("Server", &["start", "console"]),
-    ("Topic", &["topic", "produce", "consume", "group", "schema"]),
+    ("Topic", &["topic", "produce", "consume", "copy", "group", "schema"]),
     ("Analytics and integration", &["sql", "export", "connect"]),
     ("Cluster", &["cluster", "config"]),
     ("Security", &["secure", "user", "acl", "quota"]),
@@ -80,6 +80,7 @@ pub(crate) enum Command {
     Start(commands::start::Start),
     #[command(flatten)]
     Tool(ToolCommand),
+    Copy(Box<commands::copy::CopyRecords>),
     Sql(Box<commands::sql::Sql>),
     Export(Box<commands::export::Export>),
     Connect(commands::connect::Pipelines),

@@ -85,6 +85,10 @@ impl SourceFlags {
 
     /// Returns an admin client that has not connected yet.
     pub(crate) fn unchecked_admin(&self, session: &Session) -> Result<Admin, Failure> {
+        self.client_flags()?.unchecked_admin(session)
+    }
+
+    pub(crate) fn client_flags(&self) -> Result<ClientFlags, Failure> {
         let of_file = || self.source_config_file.as_ref()?.bootstrap_servers.clone();
         let servers = self.source.clone().or_else(of_file);
         let servers = servers.ok_or_else(|| {
@@ -94,7 +98,7 @@ impl SourceFlags {
             .map_err(|_| Failure::usage(format!("`--source` expects HOST:PORT, got `{servers}`")))?;
         let client_config_file = self.source_config_file.clone();
         let client_config = self.source_config.clone();
-        ClientFlags { bootstrap: Some(servers), client_config_file, client_config }.unchecked_admin(session)
+        Ok(ClientFlags { bootstrap: Some(servers), client_config_file, client_config })
     }
 
     /// Returns an admin client after checking that the source is reachable.
@@ -136,6 +140,16 @@ fn read_file(path: &str) -> Result<Arc<ConfigFile>, ConfigError> {
         print_to_stderr(&format!("warning: {warning}"));
     }
     Ok(Arc::new(file))
+}
+
+/// Writes the Python arguments `source` and `source_config`, which are null without a source.
+impl Serialize for SourceFlags {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let flags = self.client_flags().ok();
+        let source = flags.as_ref().map(ClientFlags::bootstrap);
+        let config = flags.as_ref().map(|flags| serde_json::Value::from_iter(flags.admin_settings()));
+        serde_json::json!({ "source": source, "source_config": config }).serialize(to)
+    }
 }
 
 /// Writes the Python arguments `cluster` and `config`.

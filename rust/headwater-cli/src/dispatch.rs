@@ -25,6 +25,7 @@ pub(crate) fn run(arguments: Arguments) -> Outcome {
 fn run_command(command: Command) -> Result<Outcome, Failure> {
     match command {
         Command::Connect(pipelines) => return pipelines.for_python().map(Outcome::Python),
+        Command::Copy(copy) => return copy.for_python().map(Outcome::Python),
         Command::Export(export) => return export.for_python().map(Outcome::Python),
         Command::Sql(sql) => return sql.for_python().map(Outcome::Python),
         Command::Start(start) => {

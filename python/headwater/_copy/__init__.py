@@ -1,0 +1,1 @@
+"""`headwater.copy`: raw scans of a source, sent to a topic in transactions that also store the position."""

@@ -1,0 +1,86 @@
+"""Stops a copy before it sends records that its target would delete at once, change, or misread."""
+
+from __future__ import annotations
+
+import shlex
+import time
+from datetime import UTC, datetime
+
+from headwater._headwater import Admin, SchemaComparison, TableRows, span_of_records
+from headwater.errors import AuthorizationError, MisuseError
+
+# Few topics have a shorter retention.
+_UNKNOWN_RETENTION_MS = 3_600_000
+_NEW_TIMESTAMPS = "give the records the current time with `new_timestamps`"
+
+
+def settings_of(admin: Admin, topic: str) -> dict[str, str]:
+    """Returns the settings of a topic that the user may see. A hosted cluster can hide some."""
+    try:
+        settings = admin.describe_topic_config(topic)
+    except AuthorizationError:
+        return {}
+    return {name: setting.value for name, setting in settings.items() if setting.value is not None}
+
+
+def keeps_all_records(admin: Admin, topic: str) -> bool:
+    settings = settings_of(admin, topic)
+    return settings.get("cleanup.policy") == "delete" and settings.get("retention.ms") == "-1"
+
+
+class Timestamps:
+    """Checks that a topic with these settings keeps the timestamps of the records, and the records too."""
+
+    def __init__(self, topic: str, settings: dict[str, str]) -> None:
+        if settings.get("message.timestamp.type") == "LogAppendTime":
+            raise MisuseError(
+                f"`{topic}` would replace the timestamps, because it has `message.timestamp.type=LogAppendTime`",
+                hint="accept that with `new_timestamps`",
+                arguments={"new_timestamps": None},
+            )
+        self._topic = topic
+        self._is_known = "retention.ms" in settings
+        deletes = "delete" in settings.get("cleanup.policy", "delete")
+        self._retention_ms = int(settings.get("retention.ms", _UNKNOWN_RETENTION_MS)) if deletes else -1
+
+    def check(self, rows: TableRows) -> None:
+        span = span_of_records(rows)
+        if span is None:
+            return
+        _, _, oldest_ms = span
+        if oldest_ms < 0:
+            problem = "the source has records without a timestamp"
+            raise MisuseError(problem, hint=_NEW_TIMESTAMPS, arguments={"new_timestamps": None})
+        if self._retention_ms < 0 or oldest_ms >= time.time() * 1000 - self._retention_ms:
+            return
+        records = f"records from {datetime.fromtimestamp(oldest_ms / 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
+        if self._is_known:
+            problem = (
+                f"`{self._topic}` would delete {records} at once, because it has `retention.ms={self._retention_ms}`"
+            )
+            remedy = f"raise it, as with `headwater config alter --topic {shlex.quote(self._topic)} -c retention.ms=-1`"
+        else:
+            problem = f"`{self._topic}` may delete {records} at once, and its `retention.ms` cannot be read"
+            remedy = "allow DescribeConfigs on the topic"
+        raise MisuseError(problem, hint=f"{remedy}, or {_NEW_TIMESTAMPS}", arguments={"new_timestamps": None})
+
+
+def check_schemas(registries: SchemaComparison, rows: TableRows) -> None:
+    difference = registries.first_difference(rows)
+    if difference is None:
+        return
+    schema_id, in_source, in_target = difference
+    if in_source is None:
+        raise MisuseError(
+            f"the records have the schema id {schema_id}, which only the target's registry knows, so it may mean "
+            "another schema there",
+            hint="name the registry of the source with `schema_registry`",
+            arguments={"schema_registry": None},
+        )
+    meaning = "does not exist" if in_target is None else "is another schema"
+    raise MisuseError(
+        f"the schema id {schema_id} of the records {meaning} in the target's registry",
+        hint="if the target's consumers use another registry, set its `schema.registry.url` in `config`; otherwise "
+        "`headwater clone` copies topics with their schemas, and `scan` with `send_arrow` encodes the rows again",
+        arguments={"config": None},
+    )

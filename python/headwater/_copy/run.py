@@ -1,0 +1,200 @@
+"""The public function. It checks its arguments, fixes the range, and joins the source, the checks and the writer."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, closing
+from functools import partial
+from os import PathLike
+from typing import Any, Literal
+
+from headwater._arguments.mistakes import explained
+from headwater._clients.read_options import ReadOptions
+from headwater._clients.types import ClusterLike, ClusterOrFiles, Position
+from headwater._copy import checkpoints
+from headwater._copy.checks import Timestamps, check_schemas, settings_of
+from headwater._copy.progress import CopyProgress
+from headwater._copy.sources import Check, Records, Step, TopicRecords, raw_plan
+from headwater._copy.writer import Writer
+from headwater._display import notebook, status_line
+from headwater._headwater import SchemaComparison, TableRows, is_backup, pinned
+from headwater._process.extras import require
+from headwater._runtime.clients import Clients
+from headwater._runtime.topics import ensure_topic
+from headwater._scans.scan import check_topic_name
+from headwater.errors import BrokerError, MisuseError
+
+_EXAMPLE = 'headwater.copy("orders", cluster, "orders-again")'
+_PARTITIONERS = ("murmur2_random", "consistent_random")
+_REQUEST_BYTES_MIN = 1 << 20
+_REQUEST_BYTES_MAX = 64 << 20
+_CLOSE_SECONDS = 5
+
+
+@explained
+def copy(
+    topic: str,
+    cluster: ClusterLike,
+    to: str,
+    *,
+    start: Position | None = None,
+    end: Position | None = None,
+    filter: str | None = None,
+    partitioner: Literal["murmur2_random", "consistent_random"] | None = None,
+    new_timestamps: bool = False,
+    source: ClusterOrFiles | None = None,
+    lake: str | PathLike[str] | None = None,
+    catalog: Any = None,
+    storage_options: Mapping[str, Any] | None = None,
+    schema_registry: str | Mapping[str, Any] | None = None,
+    on_data_loss: Literal["fail", "warn"] = "fail",
+    source_config: Mapping[str, Any] | None = None,
+    config: Mapping[str, Any] | None = None,
+    progress: bool | Callable[[CopyProgress], object] = True,
+) -> CopyProgress:
+    """Appends a range of records to the topic `to`, with their keys, values, headers and timestamps, and new offsets.
+
+    >>> headwater.copy("orders", broker, "north", filter="shop = north").records
+    2
+
+    It copies the committed records that exist when it begins, and writes in transactions. After an interruption or a
+    crash, a call with the same topics, range, filter and partitioner continues without a duplicate. After a finished
+    copy, it copies the records again.
+
+    Args:
+        cluster: the Kafka cluster of `to`. If that topic does not exist, it gets as many partitions as the source.
+        start, end, filter: the records to copy, as in `scan`.
+        partitioner: chooses the partitions by key: "murmur2_random" as Java and Headwater do, or "consistent_random" as
+            librdkafka and confluent-kafka do. Default: each record keeps its partition.
+        new_timestamps: give the records the current time.
+        source: where `topic` is: another cluster, a backup, or the data directory of a stopped broker as a `Path`.
+            Default: `cluster`.
+        lake, catalog: also read the table of `topic`, as in `scan`. It must have been exported with `original_values`.
+        storage_options: the settings of the object store of the lake or the backup.
+        schema_registry: the source's registry, as in `scan`. The target's is `schema.registry.url` in `config`, or else
+            its topic `_schemas`.
+        on_data_loss: "warn" copies the rest of a range that the source no longer has completely.
+        source_config, config: the connection settings of `source` and of `cluster`. `config` also takes
+            `compression.type`.
+        progress: False shows none; a function receives it after each commit.
+
+    Raises:
+        DataLossError: the source no longer has the range.
+        MisuseError: the topics have different numbers of partitions and `partitioner` is missing, the target's
+            retention would delete records at once, or a schema id means something else there.
+    """
+    check_topic_name("topic", topic, _EXAMPLE)
+    check_topic_name("to", to, _EXAMPLE)
+    if partitioner not in (None, *_PARTITIONERS):
+        problem = f"`partitioner` expects `murmur2_random` or `consistent_random`, got {partitioner!r}"
+        raise MisuseError(problem, hint="they are those of Java and of librdkafka", arguments={"partitioner": None})
+    if source is None and source_config:
+        raise MisuseError("`source_config` needs `source`", arguments={"source_config": None, "source": None})
+    display = status_line.Display(f"{topic} to {to}", progress)
+    target = Clients(cluster, config)
+    origin: Any = cluster if source is None else source
+    are_files = isinstance(origin, PathLike) or is_backup(origin)
+    reader = target if source is None else Clients(origin, source_config)
+    origin = pinned(origin, storage_options)
+    options = ReadOptions(
+        start=start,
+        end=end,
+        filter=filter,
+        lake=lake,
+        catalog=catalog,
+        storage_options=storage_options,
+        schema_registry=schema_registry,
+        on_data_loss=on_data_loss,
+        config=reader.for_scans,
+    )
+    asked = raw_plan(topic, origin, options)
+
+    with ExitStack() as stack:
+        stack.enter_context(notebook.quiet(only_progress=True))
+        admin = stack.enter_context(target.admin())
+        records = stack.enter_context(closing(_open(topic, origin, options, None if are_files else reader)))
+        # Only a copy that can begin creates its target.
+        first = None
+        if to not in admin.list_topics(internal=True):
+            first = records.pin(None)
+            ensure_topic(admin, to, len(first.end), None)
+        described = admin.describe_topic(to)
+        settings = settings_of(admin, to)
+        what = (topic, records.identity, asked.offset_limits, asked.times, filter or None)
+        name = checkpoints.name_of(*what, to, described.topic_id, partitioner)
+
+        request_bytes = min(max(int(settings.get("max.message.bytes", 0)), _REQUEST_BYTES_MIN), _REQUEST_BYTES_MAX)
+        producer = target.producer(
+            transactional_id=name,
+            partitioner=partitioner or _PARTITIONERS[0],
+            max_request_size=request_bytes,
+            buffer_memory=max(2 * request_bytes, 32 << 20),
+        )
+        stack.callback(producer.close, _CLOSE_SECONDS)
+        producer.init_transactions()
+        unfinished = checkpoints.load(target, admin, name)
+        if unfinished:
+            notebook.note(f"continuing an unfinished copy after {unfinished.records:,} records")
+        checkpoint = records.pin(unfinished) if unfinished or first is None else first
+        partitions = len(described.partitions)
+        if partitioner is None and not unfinished:
+            _check_partitions(topic, len(checkpoint.end), to, partitions)
+
+        checks: list[Check] = [] if new_timestamps else [Timestamps(to, settings).check]
+        if source is not None:
+            registries = SchemaComparison(topic, (origin, options), (cluster, ReadOptions(config=target.connection)))
+            checks.append(partial(check_schemas, registries))
+
+        def check(rows: TableRows) -> None:
+            for each in checks:
+                each(rows)
+
+        def checked_steps() -> Iterator[Step]:
+            for step in records.steps():
+                if step.rows is not None:
+                    check(step.rows)
+                yield step
+
+        if checks:
+            records.preview(check)
+        keeps_partitions = partitioner is None and len(checkpoint.end) <= partitions
+        writer = Writer(producer, name, to, keeps_partitions=keeps_partitions, keeps_timestamps=not new_timestamps)
+        earlier = checkpoint.records
+        report = CopyProgress(0, earlier, checkpoint.offsets, checkpoint.lag)
+        succeeded = False
+        try:
+            for committed in writer.write(checked_steps(), checkpoint):
+                report = CopyProgress(committed.records - earlier, earlier, committed.offsets, committed.lag)
+                display.show(report)
+            writer.finish()
+            succeeded = True
+        except BaseException as error:
+            if report.records + earlier:
+                notebook.note(f"the copy is unfinished, and the same arguments continue it; it has {report}")
+            if isinstance(error, BrokerError) and error.code in ("PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH"):
+                raise error.reworded(hint="if the same copy was started again, that run continues it") from None
+            raise
+        finally:
+            display.finish(succeeded=succeeded)
+    return CopyProgress(report.records, earlier, report.offsets, 0)
+
+
+def _open(topic: str, cluster: Any, options: ReadOptions, clients: Clients | None) -> Records:
+    if options.lake is None:
+        if options.catalog is not None:
+            raise MisuseError("`catalog` needs `lake`", arguments={"catalog": None, "lake": None})
+        return TopicRecords(topic, cluster, options, clients)
+    require("pyarrow", "lake")
+    from headwater._copy.lake import LakeRecords
+
+    return LakeRecords(topic, cluster, options)
+
+
+def _check_partitions(topic: str, of_source: int, to: str, of_target: int) -> None:
+    if of_target not in (1, of_source):
+        raise MisuseError(
+            f"`{to}` has {of_target} partitions and `{topic}` has {of_source}, so the records cannot keep theirs",
+            hint='send each key where the producers of the target do: `partitioner="murmur2_random"` for Java, '
+            "kafka-python and Headwater, or `consistent_random` for librdkafka, confluent-kafka and kcat",
+            arguments={"partitioner": "murmur2_random"},
+        )

@@ -1,0 +1,110 @@
+"""Writes the steps of a copy in transactions, each with its checkpoint.
+
+The records of a transaction are read and checked before it begins. So a slow source never holds it open, and a stop
+leaves no aborted records, which consumers with `read_uncommitted` would see.
+"""
+
+from __future__ import annotations
+
+import signal
+import threading
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+
+from headwater._copy import checkpoints
+from headwater._copy.checkpoints import Checkpoint
+from headwater._copy.sources import Step
+from headwater._headwater import Producer, TableRows
+
+# The size of a transaction follows the speed of the target, so that it stays far below `transaction.timeout.ms`.
+_BYTES_MIN = 1 << 20
+_BYTES_MAX = 64 << 20
+_SECONDS = 1.0
+
+
+class Writer:
+    def __init__(
+        self, producer: Producer, name: str, topic: str, *, keeps_partitions: bool, keeps_timestamps: bool
+    ) -> None:
+        self._producer = producer
+        self._name = name
+        self._topic = topic
+        self._partition = "partition" if keeps_partitions else None
+        self._timestamp = "timestamp" if keeps_timestamps else None
+        self._bytes_max = _BYTES_MIN
+
+    def write(self, steps: Iterable[Step], checkpoint: Checkpoint) -> Iterator[Checkpoint]:
+        """Yields the checkpoint of each commit."""
+        for batches, position in self._transactions(steps):
+            checkpoint = checkpoint.after(position, sum(map(len, batches)))
+            began = time.monotonic()
+            self._commit(batches, checkpoint)
+            if batches:
+                bytes_per_second = sum(rows.nbytes for rows in batches) / max(time.monotonic() - began, 1e-3)
+                self._bytes_max = min(max(int(bytes_per_second * _SECONDS), _BYTES_MIN), _BYTES_MAX)
+            yield checkpoint
+
+    def finish(self) -> None:
+        """Forgets the copy. As a separate last step, it lets a run that is killed after its last records continue."""
+        self._commit([], None)
+
+    def _transactions(self, steps: Iterable[Step]) -> Iterator[tuple[list[TableRows], dict[int, int]]]:
+        batches: list[TableRows] = []
+        position: dict[int, int] = {}
+        size = 0
+        began = time.monotonic()
+        for step in steps:
+            position |= step.position
+            if step.rows is not None:
+                batches.append(step.rows)
+                size += step.rows.nbytes
+            if size >= self._bytes_max or time.monotonic() - began >= _SECONDS:
+                yield batches, position
+                batches = []
+                position = {}
+                size = 0
+                began = time.monotonic()
+        if position:
+            yield batches, position
+
+    def _commit(self, batches: list[TableRows], checkpoint: Checkpoint | None) -> None:
+        producer = self._producer
+        with _deferred_interrupts(), producer.transaction():
+            for rows in batches:
+                producer.send_arrow(
+                    self._topic,
+                    rows,
+                    key="key",
+                    value="value",
+                    headers="headers",
+                    partition=self._partition,
+                    timestamp=self._timestamp,
+                )
+            # Other copies wait for an open transaction in the topic of the checkpoints, so keep it short there.
+            producer.flush()
+            checkpoints.store(producer, self._name, checkpoint)
+
+
+@contextmanager
+def _deferred_interrupts() -> Iterator[None]:
+    """Raises the `KeyboardInterrupt` of a first Ctrl-C at the end of the block, and that of a second one at once."""
+    is_main = threading.current_thread() is threading.main_thread()
+    numbers = [each for each in (signal.SIGINT, signal.SIGTERM) if signal.getsignal(each) is signal.default_int_handler]
+    is_interrupted = False
+
+    def defer(*_: object) -> None:
+        nonlocal is_interrupted
+        if is_interrupted:
+            raise KeyboardInterrupt
+        is_interrupted = True
+
+    for number in numbers if is_main else ():
+        signal.signal(number, defer)
+    try:
+        yield
+    finally:
+        for number in numbers if is_main else ():
+            signal.signal(number, signal.default_int_handler)
+    if is_interrupted:
+        raise KeyboardInterrupt
