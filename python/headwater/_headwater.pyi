@@ -1372,6 +1372,8 @@ class Inference:
         """Returns a copy that only tells whether there were bad records, so it changes only when the columns do."""
     def only_of(self, columns: Sequence[str]) -> Inference:
         """Returns a copy without the fields that these columns leave out, whose names can be data."""
+    def without(self, paths: Sequence[Sequence[str]]) -> Inference:
+        """Returns a copy without the fields at these paths."""
     def to_text(self) -> str: ...
 
 @disjoint_base
@@ -1508,10 +1510,11 @@ class ExportPlan(Plan):
         needs: str | None = None,
         wraps_values: bool = False,
     ) -> Self: ...
-    def recognize(self) -> Formats:
+    def recognize(self, *, keeps_mixed: bool = False) -> Formats:
         """Recognizes what the options leave open, from a sample of the records.
 
         If the plan has no values, the whole topic and its subject decide. Raises a `MisuseError` if they are ambiguous.
+        With `keeps_mixed`, a mixture of JSON and other values is left undecoded instead.
         """
     def time_of_source(self) -> tuple[int, int] | None:
         """Returns the bounds of the true time in ms, according to the cluster or else to the last records."""
@@ -1837,6 +1840,10 @@ class TableRows:
     @property
     def columns(self) -> TableColumns: ...
     def count_bad(self) -> int: ...
+    def first_misfit(self) -> tuple[int, int, str] | None:
+        """Returns the partition, offset and reason of the first row that was decoded, but does not fit its columns."""
+    def json_texts(self, column: str) -> list[bytes | None]:
+        """Returns the values of a column as JSON."""
     def has_lookalikes(self) -> bool:
         """Returns whether a `variant` has a string such as "80", which a file cannot tell from another value."""
     def split_bad(self) -> tuple[TableRows, list[_BadRecord]]:
@@ -1893,6 +1900,16 @@ def order_changes(
     Also returns the most doubtful move of a key: the index of a change, the earlier and the later partition, and what
     their times say.
     """
+
+@final
+class FieldFilter:
+    """Conditions on fields, as in the console. Internal, for `headwater.lake`."""
+    def __new__(cls, text: str) -> Self: ...
+    @property
+    def conditions(self) -> list[tuple[list[str], str, str, bool]]:
+        """The path, the operator and the operand of each, and whether the operand has quotes."""
+    def matches(self, keys: Sequence[bytes | None], values: Sequence[bytes | None]) -> list[bool]:
+        """Tests records whose keys and values are JSON or plain text."""
 
 @final
 class Migration:

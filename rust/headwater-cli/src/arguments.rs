@@ -11,7 +11,7 @@ use crate::options::examples;
 const SUBJECTS: [(&str, &[&str]); 7] = [
     ("Server", &["start", "console"]),
     ("Topic", &["topic", "produce", "consume", "copy", "group", "schema"]),
-    ("Analytics and integration", &["sql", "export", "connect"]),
+    ("Analytics and integration", &["sql", "export", "lake", "connect"]),
     ("Cluster", &["cluster", "config"]),
     ("Security", &["secure", "user", "acl", "quota"]),
     ("Backup and disaster recovery", &["backup", "restore", "clone", "mirror"]),
@@ -83,6 +83,7 @@ pub(crate) enum Command {
     Copy(Box<commands::copy::CopyRecords>),
     Sql(Box<commands::sql::Sql>),
     Export(Box<commands::export::Export>),
+    Lake(commands::lake::Lake),
     Connect(commands::connect::Pipelines),
 }
 

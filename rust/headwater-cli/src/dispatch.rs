@@ -27,6 +27,7 @@ fn run_command(command: Command) -> Result<Outcome, Failure> {
         Command::Connect(pipelines) => return pipelines.for_python().map(Outcome::Python),
         Command::Copy(copy) => return copy.for_python().map(Outcome::Python),
         Command::Export(export) => return export.for_python().map(Outcome::Python),
+        Command::Lake(lake) => return lake.for_python().map(Outcome::Python),
         Command::Sql(sql) => return sql.for_python().map(Outcome::Python),
         Command::Start(start) => {
             let server = start.prepare()?;

@@ -178,8 +178,11 @@ fn compare_fields(
 ) -> Changes {
     let changes = new.iter().zip(names).filter_map(|(field, name)| {
         let [before, after] = nodes.map(|node| node?.member(field.name()));
-        let gained =
-            families.iter().filter(|family| before.and_then(|old| old.first_default(**family)).is_none());
+        // The old rows may have had values in a field that their table has left out.
+        let may_be_left_out = before.is_none() && nodes[0].is_some_and(|node| node.is_partial);
+        let gained = families.iter().filter(|family| {
+            !may_be_left_out && before.and_then(|old| old.first_default(**family)).is_none()
+        });
         let defaults = gained.filter_map(|family| Some((*family, after?.first_default(*family)?.clone())));
         let defaults = Vec::from_iter(defaults.filter(|(_, default)| *default != Constant::Null));
         let inner = [before, after].map(|member| Some(&member?.node));

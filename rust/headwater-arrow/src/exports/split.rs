@@ -8,6 +8,7 @@ use arrow_select::filter::filter_record_batch;
 use super::ExportError;
 use crate::tables::names::{KEY_ERROR, VALUE_ERROR};
 use crate::tables::projection::KEY_BYTES;
+use crate::types::problems::Problems;
 
 type Bytes<'a> = Option<&'a [u8]>;
 
@@ -45,6 +46,16 @@ pub fn split_bad(rows: &RecordBatch) -> Result<(RecordBatch, Vec<BadRecord<'_>>)
         ));
     }
     Ok((filter_record_batch(rows, &BooleanArray::from(is_good))?, bad))
+}
+
+/// Returns the partition, the offset and the reason of the first record that was decoded, but does not fit its columns.
+///
+/// # Errors
+/// Those of [`split_bad`], whose rows it needs.
+pub fn first_misfit(rows: &RecordBatch) -> Result<Option<(i32, i64, String)>, ExportError> {
+    let (_, bad) = split_bad(rows)?;
+    let misfit = bad.into_iter().find(|(.., reason)| Problems::are_listed_in(reason));
+    Ok(misfit.map(|(partition, offset, .., reason)| (partition, offset, reason.to_owned())))
 }
 
 /// Returns the names and values in a row of the column `__headers`.

@@ -6,6 +6,7 @@
 //! Columns follow renames only while the versions of a subject are added for the first time. After that their names
 //! stay, so a table that stores its lineage keeps its columns.
 
+mod selection;
 mod stored;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -53,6 +54,8 @@ pub(crate) struct Node {
     form: Form,
     /// Whether a version of this Protobuf field is repeated.
     is_repeated: bool,
+    /// Whether a table has left out members. One that appears later may then have had values in the stored rows.
+    pub(crate) is_partial: bool,
     members: Vec<Member>,
     /// The elements of an Avro array or map.
     items: Option<Box<Node>>,
@@ -71,6 +74,7 @@ enum Form {
 /// A field of a record, or a branch of a union.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Member {
+    /// Empty if a table has left out the field, until a writer names it again.
     column: String,
     /// Its names in all versions, oldest first. The next two lists have the same order.
     names: Vec<String>,
@@ -615,7 +619,7 @@ impl WriterMerger<'_> {
             for alias in &identity.aliases {
                 self.remember(&mut member.aliases, (family, alias.clone()), alias)?;
             }
-            if found.is_none() || renames && member.keys.iter().all(|(owner, _)| *owner == family) {
+            if member.column.is_empty() || renames && member.keys.iter().all(|(owner, _)| *owner == family) {
                 member.column.clear();
                 unnamed.push((index, name.to_owned(), &*identity.key));
             }

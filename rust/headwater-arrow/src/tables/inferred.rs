@@ -206,12 +206,32 @@ impl Inferred {
     pub fn only_of(&self, columns: &[String]) -> Inferred {
         let mut copy = self.clone();
         if !columns.iter().any(|column| column == ALL_FIELDS) {
-            keep_selected(&mut copy.fields, &column_of_field, columns);
+            copy.keep_selected(Part::Value, &column_of_field, columns);
         }
         // Without a column for the keys, a current state still compares all of their fields.
         let key = Column::Key.prefixed_name();
         if columns.iter().any(|column| column.strip_prefix(key).is_some_and(|rest| rest.starts_with('.'))) {
-            keep_selected(&mut copy.key, &|_| key.to_owned(), columns);
+            copy.keep_selected(Part::Key, &|_| key.to_owned(), columns);
+        }
+        copy
+    }
+
+    fn keep_selected(&mut self, part: Part, path_of: &dyn Fn(&str) -> String, columns: &[String]) {
+        keep_selected(self.of(part), path_of, columns);
+        for (subject, lineage) in &mut self.lineages {
+            if subject.ends_with(part.name()) {
+                lineage.keep_selected(path_of, columns);
+            }
+        }
+    }
+
+    /// Returns a copy without the fields at these paths, which begin with a column.
+    #[must_use]
+    pub fn without(&self, paths: &[Vec<String>]) -> Inferred {
+        let mut copy = self.clone();
+        for path in paths {
+            remove(&mut copy.fields, &column_of_field, path);
+            remove(&mut copy.key, &|_| Column::Key.prefixed_name().to_owned(), path);
         }
         copy
     }
@@ -272,6 +292,24 @@ impl Inferred {
         });
         [text, json, rounded, encoded, too_many_fields].into_iter().flatten()
     }
+}
+
+/// Removes the field at `path`, and the objects that have had no other. `name_of` returns a name on this level.
+fn remove(fields: &mut FieldShapes, name_of: &dyn Fn(&str) -> String, path: &[String]) {
+    let Some((first, below)) = path.split_first() else { return };
+    fields.0.retain(|name, shape| {
+        if name_of(name) != *first {
+            return true;
+        }
+        match shape.inner_mut() {
+            _ if below.is_empty() => false,
+            Some(inner) if !inner.0.is_empty() => {
+                remove(inner, &|name| name.to_owned(), below);
+                !inner.0.is_empty()
+            }
+            _ => true,
+        }
+    });
 }
 
 /// Removes the fields that no path in `columns` selects. `path_of` returns the path of a field on this level.

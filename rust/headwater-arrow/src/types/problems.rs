@@ -6,6 +6,8 @@ use crate::values::json::Text;
 
 /// Maximum number of problems stored per row: a list may have a million elements with one problem each.
 const PROBLEMS_MAX: usize = 8;
+/// How the text of each problem begins.
+const PREFIX: &str = "field `";
 
 /// The errors of the fields in a row.
 #[derive(Default)]
@@ -15,6 +17,11 @@ pub(crate) struct Problems {
 }
 
 impl Problems {
+    /// Returns whether the stored reason of a bad row is such a list, so that its record was decoded.
+    pub(crate) fn are_listed_in(reason: &str) -> bool {
+        reason.starts_with(PREFIX)
+    }
+
     pub(crate) fn clear(&mut self) {
         self.found.clear();
     }
@@ -65,7 +72,7 @@ impl fmt::Display for Problems {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, (path, reason)) in self.found.iter().enumerate() {
             let between = if index == 0 { "" } else { ", " };
-            write!(formatter, "{between}field `{path}`{reason}")?;
+            write!(formatter, "{between}{PREFIX}{path}`{reason}")?;
         }
         Ok(())
     }

@@ -105,6 +105,14 @@ fn word(rest: &mut &str, ends: &str) -> Option<(String, bool)> {
 }
 
 impl FieldFilter {
+    /// Returns the path, the operator and the operand of each condition, and whether the operand has quotes.
+    pub fn conditions(&self) -> Vec<(Vec<String>, &'static str, String, bool)> {
+        self.0
+            .iter()
+            .map(|each| (each.path.clone(), each.operator, each.operand.clone(), each.is_quoted))
+            .collect()
+    }
+
     /// Returns whether a condition tests the key, or else whether one tests the value.
     pub(crate) fn reads(&self, is_key: bool) -> bool {
         self.0.iter().any(|condition| (condition.path[0] == "__key") == is_key)

@@ -39,7 +39,8 @@ use crate::values::TableFlags;
     "headwater export flights --to lake/flights --partition-by __timestamp",
     "headwater export flights --to lake/flights --partition-by 'origin,month(time)'",
     "headwater export shop.public.orders --to lake/orders --current-state --format delta",
-    "headwater export flights --to s3://lake/flights --format iceberg --merge",
+    "headwater export flights --to s3://lake/flights --format iceberg --follow",
+    "headwater export 'shop.*' --to lake --drop card --hash shop.customers:email",
 ))]
 pub(crate) struct Export {
     /// Names of the topics, or patterns in which `*` stands for any text
@@ -78,9 +79,18 @@ pub(crate) struct Export {
     /// Maximum number of records in one commit [default: 2000000, or all for a new local table without `--follow`]
     #[arg(long, value_name = "COUNT", help_heading = "Commits and maintenance")]
     commit_records: Option<u64>,
-    /// Merge small files into large ones; a file stream on a Parquet directory then repeats their rows
+    /// Merge small files into large ones; a file stream on a Parquet directory then repeats their rows [default: while
+    /// following, for Iceberg and Delta]
     #[arg(long, help_heading = "Commits and maintenance")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     merge: bool,
+    /// Leave small files as they are
+    #[arg(long, conflicts_with = "merge", help_heading = "Commits and maintenance")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    no_merge: bool,
+    /// Serve metrics for Prometheus at `http://HOST:PORT/metrics`, without TLS or a login
+    #[arg(long, value_name = "HOST:PORT", requires = "follow", help_heading = "Commits and maintenance")]
+    metrics: Option<String>,
     /// Delete a period of `--partition-by`, such as a day, when all of it is older than this [default: never]
     #[arg(long, value_name = "DURATION", conflicts_with = "current_state", value_parser = parse_duration, help_heading = "Commits and maintenance")]
     #[serde(serialize_with = "crate::python::seconds")]
@@ -95,6 +105,20 @@ pub(crate) struct Export {
     /// Send the records that cannot be decoded or do not fit to this topic, instead of the table
     #[arg(long, value_name = "TOPIC", help_heading = "Typed values")]
     dead_letters: Option<String>,
+    /// Also store the original bytes of each key and value, so that `headwater copy` can send the records back
+    #[arg(long, help_heading = "Typed values")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    original_values: bool,
+    /// Never store these fields, such as `email` or `address.street`. `TOPIC:` limits a rule to a name or a pattern, and
+    /// a final `?` allows that no topic has the field yet; needs pyarrow
+    #[arg(long, value_name = "[TOPIC:]FIELD[,…]", value_delimiter = ',', help_heading = "Rules")]
+    drop: Option<Vec<String>>,
+    /// Replace these fields with their HMAC-SHA256, whose secret is in `HEADWATER_HASH_SECRET`; otherwise like `--drop`
+    #[arg(long, value_name = "[TOPIC:]FIELD[,…]", value_delimiter = ',', help_heading = "Rules")]
+    hash: Option<Vec<String>>,
+    /// Only export the records that match, such as `country = NO and amount > 0`; may be repeated
+    #[arg(long, value_name = "[TOPIC:]CONDITION", help_heading = "Rules")]
+    filter: Option<Vec<String>>,
     /// zstd compression level
     #[arg(long, value_name = "LEVEL", default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=22), help_heading = "Target table")]
     zstd_level: i32,

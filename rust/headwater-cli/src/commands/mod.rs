@@ -12,6 +12,7 @@ pub(crate) mod copy;
 pub(crate) mod doctor;
 pub(crate) mod export;
 pub(crate) mod group;
+pub(crate) mod lake;
 pub(crate) mod mirror;
 pub(crate) mod produce;
 pub(crate) mod quota;

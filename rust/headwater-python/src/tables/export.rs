@@ -191,6 +191,19 @@ impl TableRows {
         exports::count_bad(&self.0)
     }
 
+    fn first_misfit(&self, py: Python<'_>) -> PyResult<Option<(i32, i64, String)>> {
+        run(py, |_| exports::first_misfit(&self.0))
+    }
+
+    fn json_texts(&self, column: &str) -> PyResult<Vec<Option<Vec<u8>>>> {
+        let schema = self.0.schema();
+        let texts = schema
+            .index_of(column)
+            .and_then(|index| headwater_arrow::json_texts(&schema.fields()[index], self.0.column(index)))
+            .map_err(|error| capsule::arrow_error(&error))?;
+        Ok(texts.into_iter().map(|text| text.map(String::into_bytes)).collect())
+    }
+
     fn has_lookalikes(&self, py: Python<'_>) -> bool {
         without_gil(py, || exports::has_lookalikes(&self.0))
     }

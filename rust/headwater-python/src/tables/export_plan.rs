@@ -1,6 +1,8 @@
 //! `ExportPlan`: the part of a [`Plan`] that only exports use. The stub documents the methods.
 
-use headwater_arrow::{Envelope, Format, Inferred, ReadAs, Survey, Table, TableOptions, exports};
+use headwater_arrow::{
+    Ambiguity, Envelope, Format, Inferred, ReadAs, Recognized, Survey, Table, TableOptions, exports,
+};
 use pyo3::prelude::*;
 use pyo3::types::PyIterator;
 
@@ -31,12 +33,23 @@ impl ExportPlan {
         Plan::create(topic, cluster, options, needs, false, table).map(extended)
     }
 
-    fn recognize(slf: &Bound<'_, Self>) -> PyResult<Formats> {
+    #[pyo3(signature = (*, keeps_mixed=false))]
+    fn recognize(slf: &Bound<'_, Self>, keeps_mixed: bool) -> PyResult<Formats> {
         let py = slf.py();
         let plan = slf.as_super().get();
         let given = plan.formats(py)?;
         let Some(recognizer) = plan.run(py, Table::recognize)? else { return Ok(given) };
-        let found = recognizer.finish().map_err(|ambiguity| misuse(py, &ambiguity.explain(plan.topic())))?;
+        let found = match recognizer.finish() {
+            Err(Ambiguity::MixedFormats("JSON")) if keeps_mixed => Recognized {
+                format: None,
+                envelope: None,
+                wraps_values: false,
+                description: Some(
+                    "plain text or bytes, because only some values are JSON objects".to_owned(),
+                ),
+            },
+            found => found.map_err(|ambiguity| misuse(py, &ambiguity.explain(plan.topic())))?,
+        };
         Ok(Formats {
             value_format: found.format.map_or(ReadAs::Bytes.name(), Format::name),
             key_format: given.key_format,

@@ -70,6 +70,10 @@ impl Inference {
         Inference(self.0.only_of(&columns).into())
     }
 
+    fn without(&self, paths: Vec<Vec<String>>) -> Inference {
+        Inference(self.0.without(&paths).into())
+    }
+
     fn to_text(&self) -> String {
         self.0.to_json()
     }

@@ -8,6 +8,7 @@ pub(crate) mod deleted_topic;
 pub(crate) mod engine;
 pub(crate) mod export;
 pub(crate) mod export_plan;
+pub(crate) mod field_filter;
 pub(crate) mod formulas;
 pub(crate) mod glue;
 pub(crate) mod host;

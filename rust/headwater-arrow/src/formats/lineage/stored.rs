@@ -31,7 +31,7 @@ impl Lineage {
     }
 }
 
-fn write_node(Node { form, is_repeated, members, items }: &Node) -> Value {
+fn write_node(Node { form, is_repeated, is_partial, members, items }: &Node) -> Value {
     let mut stored = json!({});
     match form {
         Form::Unknown => {}
@@ -40,6 +40,9 @@ fn write_node(Node { form, is_repeated, members, items }: &Node) -> Value {
     }
     if *is_repeated {
         stored["is_repeated"] = true.into();
+    }
+    if *is_partial {
+        stored["is_partial"] = true.into();
     }
     if !members.is_empty() {
         stored["members"] = members.iter().map(write_member).collect();
@@ -51,7 +54,11 @@ fn write_node(Node { form, is_repeated, members, items }: &Node) -> Value {
 }
 
 fn read_node(stored: &Value) -> Option<Node> {
-    let mut node = Node { is_repeated: optional(stored, "is_repeated")?, ..Node::default() };
+    let mut node = Node {
+        is_repeated: optional(stored, "is_repeated")?,
+        is_partial: optional(stored, "is_partial")?,
+        ..Node::default()
+    };
     if let Some(form) = stored.get("form") {
         node.form = if form == "union" { Form::Union } else { Form::Single(required(form, "single")?) };
     }
