@@ -26,7 +26,7 @@ def test_only_appends_are_blind(new_lake):
     for value in (1, 1.5):
         table.send([{"v": value}])
         table.export()
-    assert [commit["isBlindAppend"] for commit in DeltaTable(table.to).history()] == [False, True]
+    assert [commit["isBlindAppend"] for commit in DeltaTable(table.to).history()] == [True, False, True]
 
 
 def test_a_current_state_writes_no_wrong_change_feed(new_lake):

@@ -27,7 +27,7 @@ def with_four_versions(table: Lake, **options: object) -> Lake:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("versions", "removed"), [([0], 6), ([2], 2), ([1, 3], 0), ([1, 3, 4], 4)])
+@pytest.mark.parametrize(("versions", "removed"), [([0], 6), ([1], 6), ([3], 2), ([2, 4], 0), ([2, 4, 5], 4)])
 def test_delta_restore_moves_the_offsets(new_lake: NewLake, versions: list[int], removed: int) -> None:
     delta = with_four_versions(new_lake("delta"))
     running = delta.exporter(commit_interval="1d").start()
@@ -71,7 +71,7 @@ def check_is_a_gap(table: Lake, **options: object) -> None:
 
 def test_a_delta_restore_that_the_log_no_longer_shows(new_lake: NewLake) -> None:
     delta = with_four_versions(new_lake("delta"))
-    DeltaTable(delta.to).restore(2)
+    DeltaTable(delta.to).restore(3)
     expire_delta_log(delta)
     with pytest.raises(OffsetError):
         lake.merge(delta.to)

@@ -14,10 +14,8 @@ table property. It rarely changes, which matters because such a change aborts th
 from __future__ import annotations
 
 import json
-import re
 import time
 import uuid
-from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
@@ -46,6 +44,7 @@ from headwater.lake._formats.delta_actions import (
     packed_record,
     unpacked_record,
 )
+from headwater.lake._formats.delta_log import LOG, LOG_FILE, entry_path, expired_files, since_checkpoint
 from headwater.lake._formats.layout import HAS_DELETES, PartitionField, SharedPartitioner, SharedTable
 from headwater.lake._state.partitioning import value_text
 from headwater.lake._state.state import State
@@ -61,14 +60,12 @@ from headwater.lake._tables.table import (
     NewFile,
     PartitionValues,
     Transaction,
+    log,
     replaced_files,
 )
 
 deltalake = require("deltalake", "delta")
 
-LOG = "_delta_log"
-# The entries and the checkpoints in it.
-LOG_FILE = re.compile(r"[0-9]{20}\.(json|checkpoint(\.[0-9]+\.[0-9]+)?\.parquet)")
 CHECKPOINT_COMMITS = 100
 DOWNLOADS_MAX = 8
 ENGINE = "headwater/"
@@ -77,8 +74,8 @@ PARQUET = {"provider": "parquet", "options": {}}
 ROWS_APPLICATION = "headwater:rows"
 
 
-def _entry(version: int) -> str:
-    return f"{LOG}/{version:020}.json"
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000
 
 
 def _application(state: State, partition: int) -> str:
@@ -135,7 +132,7 @@ class DeltaTable(SharedTable):
                 raise StorageError(f"`{name}` was removed from the log of `{self.name}` just now", retriable=True)
             return content
 
-        names = _since_checkpoint(self._log_files(), version)
+        names = since_checkpoint(self._log_files(), version)
         with waiting(f"the log of `{self.name}`", after=SLOW_SECONDS), ThreadPoolExecutor(DOWNLOADS_MAX) as pool:
             self._downloads = dict(zip(names, pool.map(download, names), strict=True))
         with scratch_directory(None) as scratch:
@@ -150,8 +147,8 @@ class DeltaTable(SharedTable):
 
     def refresh(self) -> None:
         read = self.store.read
-        is_same = self.state and self._newest_entry and read(_entry(self._version)) == self._newest_entry
-        if is_same and not read(_entry(self._version + 1)):
+        is_same = self.state and self._newest_entry and read(entry_path(self._version)) == self._newest_entry
+        if is_same and not read(entry_path(self._version + 1)):
             return
         self.state = None
         self.gap = None
@@ -184,7 +181,7 @@ class DeltaTable(SharedTable):
                 "writerFeatures": protocol.writer_features,
             }
             self.protocol = {name: value for name, value in parts.items() if value is not None}
-            self._newest_entry = read(_entry(self._version))
+            self._newest_entry = read(entry_path(self._version))
             self._define(self._read_state(table, others))
 
     def _load_without_columns(self) -> bool:
@@ -205,13 +202,15 @@ class DeltaTable(SharedTable):
         return bool(found)
 
     def _actions(self, version: int) -> list[Action] | None:
-        entry = self.store.read(_entry(version))
+        entry = self.store.read(entry_path(version))
         if entry is None:
             return None
         try:
             return [json.loads(line) for line in entry.splitlines() if line]
         except ValueError:
-            raise StorageError(f"cannot read the Delta table `{self.name}`: `{_entry(version)}` is damaged") from None
+            raise StorageError(
+                f"cannot read the Delta table `{self.name}`: `{entry_path(version)}` is damaged"
+            ) from None
 
     def _define(self, state: State | None) -> None:
         text = self.metadata.get("schemaString")
@@ -369,7 +368,7 @@ class DeltaTable(SharedTable):
     def append_entry(self, actions: list[Action], state: State, metadata: Action, protocol: Action, rows: int) -> None:
         """Commits the next entry of the log. The other arguments describe the table after it."""
         entry = "".join(f"{json.dumps(action)}\n" for action in actions).encode()
-        self.store.write_if(_entry(self._version + 1), entry, None)
+        self.store.write_if(entry_path(self._version + 1), entry, None)
         self._newest_entry = entry
         self._version += 1
         self.metadata = metadata
@@ -379,6 +378,7 @@ class DeltaTable(SharedTable):
         self.gap = None
         if self._version and self._version % CHECKPOINT_COMMITS == 0:
             self._checkpoint()
+            self._shorten_log()
 
     def _checkpoint(self) -> None:
         # Work in a copy of the log, because a checkpoint that a power failure has cut off makes the table unreadable.
@@ -389,6 +389,13 @@ class DeltaTable(SharedTable):
             for file in sorted((copy / LOG).iterdir()):
                 if file.name not in self._downloads:
                     self.store.write(f"{LOG}/{file.name}", file.read_bytes())
+
+    def _shorten_log(self) -> None:
+        try:
+            self.store.delete_all(expired_files(self.store, self.metadata["configuration"], _now_ms()))
+        except OSError as error:
+            # The commit has succeeded, and an export that only appends needs no permission to delete.
+            log.warning("cannot delete the expired log entries of `%s`: %s", self.name, error)
 
 
 class _DeltaTransaction(Transaction):
@@ -420,6 +427,11 @@ class _DeltaTransaction(Transaction):
                 hint="unset its property `delta.appendOnly`",
             )
         unused = self._table.unused_files() if self._deletes_replaced and self._table.state else []
+        rewritten = [file for file in files if file.replaces]
+        if self._table.state and not (state.current or removed) and 0 < len(rewritten) < len(files):
+            # All files of an entry must have the same `dataChange`, and streams must only get the new rows.
+            self._write_entry(replace(state, position=self._table.state.position), rewritten, ())
+            files = [file for file in files if not file.replaces]
         self._write_entry(state, files, removed)
         # Deleting is safe only now: another exporter that had just uploaded one of these files can no longer commit it.
         for path in unused:
@@ -431,7 +443,9 @@ class _DeltaTransaction(Transaction):
 
     def _write_entry(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile]) -> None:
         self._table.store.claim(self._table.format)
-        now_ms = time.time_ns() // 1_000_000
+        now_ms = _now_ms()
+        # Streams skip an entry that changes no data.
+        changes_data = bool(removed) or any(not file.replaces for file in files)
         if removed:
             operation = "MERGE" if files else "DELETE"
         else:
@@ -447,31 +461,30 @@ class _DeltaTransaction(Transaction):
             actions.append({"protocol": protocol})
         if metadata != self._table.metadata:
             actions.append({"metaData": metadata})
+        removals = [*replaced_files(files), *removed]
+        rows = self._table.rows + sum(file.rows for file in files) - sum(old.rows for old in removals)
+        versions = {ROWS_APPLICATION: rows}
         for at, end in state.offsets.items():
-            versions = {"": end} | packed_record(state.position.last_records.get(at), end)
-            actions += [
-                {"txn": {"appId": _application(state, at) + name, "version": n}} for name, n in versions.items()
-            ]
-        # Each file comes with its value of `dataChange`.
-        removals = [(old, False) for old in replaced_files(files)]
-        removals += [(old, True) for old in removed]
-        rows = self._table.rows + sum(file.rows for file in files) - sum(old.rows for old, _ in removals)
-        actions.append({"txn": {"appId": ROWS_APPLICATION, "version": rows}})
+            parts = {"": end} | packed_record(state.position.last_records.get(at), end)
+            versions |= {_application(state, at) + suffix: number for suffix, number in parts.items()}
+        # With `delta.setTransactionRetentionDuration`, Spark discards a `txn` without a time at once.
+        actions += [{"txn": {"appId": name, "version": n, "lastUpdated": now_ms}} for name, n in versions.items()]
         for file in files:
             folder = state.folder_path(file.folder) if self._has_folders else ""
             path = new_data_path(metadata["id"], folder)
             statistics = file_statistics(file, self._file_schema, metadata)
             # Escape the path, because the paths in the log are URLs.
             added = {"path": quote(path, safe="/="), "size": file.size, "stats": statistics}
-            # Streams skip the files that change no data.
-            added |= {"partitionValues": self._partition_values(file), "dataChange": not file.replaces}
+            added |= {"partitionValues": self._partition_values(file), "dataChange": changes_data}
             actions.append({"add": {**added, "modificationTime": now_ms}})
             self._table.store.upload(file.local, path)
-        for old, is_change in removals:
+        for old in removals:
             entry = {"path": old.path, "size": old.size, "partitionValues": self._partition_values(old)}
+            # Without this flag, readers ignore the size and the partition, which the change feed needs.
+            entry["extendedFileMetadata"] = True
             if vector := self._table.vectors.get(old.path):
                 entry["deletionVector"] = {name: value for name, value in vector.items() if value is not None}
-            actions.append({"remove": {**entry, "dataChange": is_change, "deletionTimestamp": now_ms}})
+            actions.append({"remove": {**entry, "dataChange": changes_data, "deletionTimestamp": now_ms}})
         self._table.append_entry(actions, state, metadata, protocol, rows)
 
     def _next_metadata(self, state: State, now_ms: int) -> Action:
@@ -512,20 +525,6 @@ def _changed_files(actions: list[Action]) -> set[tuple[str, str | None]]:
             vector = file.get("deletionVector") or {}
             files.add((unquote(file["path"]), vector.get("pathOrInlineDv")))
     return files
-
-
-def _since_checkpoint(names: list[str], version: int | None) -> list[str]:
-    """Returns the files of a log from its last complete checkpoint up to a version."""
-    names = [name for name in names if version is None or int(name[:20]) <= version]
-    # A checkpoint in parts has the names `VERSION.checkpoint.PART.PARTS.parquet`.
-    checkpoints: Counter[tuple[str, int]] = Counter()
-    for name in names:
-        if "checkpoint" in name:
-            fields = name.split(".")
-            part_count = int(fields[3]) if len(fields) > 3 else 1
-            checkpoints[name[:20], part_count] += 1
-    first = max((start for (start, parts), found in checkpoints.items() if found >= parts), default="")
-    return [name for name in names if name >= first]
 
 
 def _fields(partition_columns: Iterable[str], state: State | None = None) -> list[PartitionField]:

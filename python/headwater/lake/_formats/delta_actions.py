@@ -22,12 +22,14 @@ from headwater.lake._tables.table import NewFile
 
 BOUND_LENGTH_MAX = 64
 STATISTICS_PROPERTY = "delta.dataSkippingStatsColumns"
+MAPPING = "columnMapping"
+NAIVE_TIMESTAMP = re.compile(r'"(type|elementType|keyType|valueType)"\s*:\s*"timestamp_ntz"')
 # The features of the protocol that the versions 2 to 6 of writers add.
 FEATURES_BY_VERSION = [
     ["appendOnly", "invariants"],
     ["checkConstraints"],
     ["changeDataFeed", "generatedColumns"],
-    ["columnMapping"],
+    [MAPPING],
     ["identityColumns"],
 ]
 # The features that this writer supports, unless `RULES` finds that the table uses them.
@@ -95,15 +97,17 @@ def _column_properties(type: JsonType) -> Iterator[tuple[str, Any]]:
 def needed_protocol(old: Action, metadata: Action) -> Action:
     """Returns the protocol that the columns need. A table keeps its other features."""
     old = old or {"minReaderVersion": 1, "minWriterVersion": 2}
-    if '"timestamp_ntz"' not in metadata["schemaString"] or "timestampNtz" in old.get("writerFeatures", ()):
+    if not NAIVE_TIMESTAMP.search(metadata["schemaString"]) or "timestampNtz" in old.get("writerFeatures", ()):
         return old
-    implied = list(chain.from_iterable(FEATURES_BY_VERSION[: old["minWriterVersion"] - 1]))
-    reader = old.get("readerFeatures", ["columnMapping"] if old["minReaderVersion"] == 2 else [])
+    implied = chain.from_iterable(FEATURES_BY_VERSION[: old["minWriterVersion"] - 1])
+    # Column mapping is a feature of readers too, so both versions must imply it.
+    writer = old.get("writerFeatures", [name for name in implied if name != MAPPING or old["minReaderVersion"] > 1])
+    reader = old.get("readerFeatures", [MAPPING] if MAPPING in writer else [])
     return {
         "minReaderVersion": 3,
         "minWriterVersion": 7,
         "readerFeatures": [*reader, "timestampNtz"],
-        "writerFeatures": [*old.get("writerFeatures", implied), "timestampNtz"],
+        "writerFeatures": [*writer, "timestampNtz"],
     }
 
 
@@ -117,10 +121,14 @@ def file_statistics(file: NewFile, schema: pa.Schema, metadata: Action) -> str:
                 values = local.read([field.name])[0]
             if pa.types.is_temporal(field.type):
                 values = values.cast(pa.int32() if field.type == pa.date32() else pa.int64())
-            found[field.name] = [*pc.min_max(values).as_py().values(), values.null_count]
+            low, high = pc.min_max(values).as_py().values()
+            # `min_max` skips NaN, which Spark sorts above all numbers.
+            has_nan = pa.types.is_floating(field.type) and pc.any(pc.is_nan(values)).as_py()
+            found[field.name] = [low, math.nan if has_nan else high, values.null_count]
     lows = {}
     highs = {}
     nulls = {}
+    are_tight = True
     for name, (low, high, null_count) in found.items():
         nulls[name] = null_count
         type = schema.field(name).type
@@ -128,7 +136,10 @@ def file_statistics(file: NewFile, schema: pa.Schema, metadata: Action) -> str:
         if all(each is not None and (not isinstance(each, float) or math.isfinite(each)) for each in (low, high)):
             lows[name] = _bound(low, type, is_upper=False)
             highs[name] = _bound(high, type, is_upper=True)
-    return json.dumps({"numRecords": file.rows, "minValues": lows, "maxValues": highs, "nullCount": nulls})
+            # Tight bounds round a time down to milliseconds, and deltalake would then skip rows.
+            are_tight &= not (pa.types.is_timestamp(type) and high % 1000)
+    statistics = {"numRecords": file.rows, "minValues": lows, "maxValues": highs, "nullCount": nulls}
+    return json.dumps(statistics if are_tight else statistics | {"tightBounds": False})
 
 
 def _bound(raw: Any, type: pa.DataType, *, is_upper: bool) -> Any:
