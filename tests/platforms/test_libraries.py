@@ -25,7 +25,7 @@ def floors(requirements: list[str]) -> dict[str, str]:
 
 def test_the_declarations_agree() -> None:
     highest: dict[str, str] = {}
-    for extra in EXTRAS.keys() - {"all", "aws", "azure", "google"}:
+    for extra in EXTRAS.keys() - {"all", "aws", "azure", "google", "kerberos"}:
         for name, floor in floors(EXTRAS[extra]).items():
             highest[name] = max(floor, highest.get(name, "0"), key=lambda text: [*map(int, text.split("."))])
     assert floors(EXTRAS["all"]) == highest
@@ -62,6 +62,14 @@ def test_an_old_library_is_named(
         call(broker.topics[topic])
     monkeypatch.setattr(module, "__version__", floor)
     call(broker.topics[topic])
+
+
+def test_a_library_beyond_its_upper_bound_is_named(
+    broker: Any, topic: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pyiceberg.__version__", "0.13.0")
+    with pytest.raises(MissingLibraryError, match=r'pyiceberg before 0\.13.* has 0\.13\.0\nhint: .*"pyiceberg.*<0\.13'):
+        headwater.export(topic, broker, tmp_path, format="iceberg")
 
 
 @pytest.mark.parametrize("schema", ["a struct<b: map<string, long>>", "a struct<b: array<variant>>"])

@@ -16,7 +16,7 @@ def require(module: str, extra: str) -> Any:
     """Imports and returns `module`.
 
     Raises:
-        MissingLibraryError: it is missing or too old; the hint has the command that installs its extra.
+        MissingLibraryError: it is missing, too old or too new; the hint has the command that installs its extra.
     """
     package = module.partition(".")[0]
     try:
@@ -34,15 +34,22 @@ def require(module: str, extra: str) -> Any:
 
 
 def require_version(library: Any, requirement: str, feature: str) -> None:
-    """Raises a `MissingLibraryError` if an imported library is older than a requirement such as `polars>=2`."""
-    lowest = requirement.partition(">=")[2].partition(",")[0]
+    """Raises a `MissingLibraryError` unless an imported library meets a requirement such as `polars>=2,<3`."""
+    lowest, limit = (requirement.partition(operator)[2].partition(",")[0] for operator in (">=", "<"))
     version = str(getattr(library, "__version__", ""))
-    if _numbers(version) and _numbers(version) < _numbers(lowest):
-        then = ", and restart the kernel" if notebook.shell() else ""
-        raise MissingLibraryError(
-            f"{feature} needs {library.__name__} {lowest} or later, but {sys.executable} has {version}",
-            hint=f"run `{_pip()} install --upgrade {_quote(requirement)}`{then}",
-        )
+    if not _numbers(version):
+        return
+    if _numbers(version) < _numbers(lowest):
+        needed = f"{lowest} or later"
+    elif limit and _numbers(version) >= _numbers(limit):
+        needed = f"before {limit}"
+    else:
+        return
+    then = ", and restart the kernel" if notebook.shell() else ""
+    raise MissingLibraryError(
+        f"{feature} needs {library.__name__} {needed}, but {sys.executable} has {version}",
+        hint=f"run `{_pip()} install --upgrade {_quote(requirement)}`{then}",
+    )
 
 
 def _numbers(version: str) -> list[int]:
