@@ -33,6 +33,7 @@ These modules need no separate import:
 import importlib as _importlib
 import typing as _typing
 
+from headwater import _provided  # noqa: F401 (the native module needs it)
 from headwater._clients import at_exit as _at_exit  # noqa: F401 (registers the handler)
 from headwater._headwater import Admin, Broker, Consumer, Producer, Record, ShareConsumer, __version__
 from headwater.errors import HeadwaterError

@@ -19,7 +19,6 @@ import weakref
 from collections.abc import Callable
 from typing import Any, NoReturn, Protocol
 
-from headwater import _provided  # noqa: F401
 from headwater._headwater import deliver_at_exit, deliver_on_sigterm, exit_status, forget_losses
 
 
