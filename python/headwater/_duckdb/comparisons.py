@@ -4,7 +4,7 @@
     whole rows with an added column         `DISTINCT *` and `EXCEPT` would find no equal rows
 
 It gives each column its `marks`, and follows them through DuckDB's syntax tree as DuckDB resolves names. A value that
-it cannot follow has no marks, and a statement that it does not understand passes.
+it cannot follow has no marks. A statement without a tree, such as `UPDATE`, is judged by the names in it.
 
 DuckDB's bound plan would save resolving names, but it does not show whether a column was named or came with a star.
 """
@@ -15,7 +15,7 @@ import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, cached_property, partial
-from itertools import zip_longest
+from itertools import pairwise, zip_longest
 from typing import Any, NamedTuple
 
 import duckdb
@@ -23,13 +23,22 @@ import duckdb
 from headwater._duckdb import marks, tree
 from headwater._duckdb.marks import INSTANT, NONE, Kind, Mark, Marks, union
 from headwater._duckdb.query import STATE, Path
-from headwater._duckdb.script import defines_view, quoted, split_query, tokens
+from headwater._duckdb.script import (
+    created_table,
+    defined_name,
+    keyword,
+    quoted,
+    split_query,
+    tokens,
+    with_pivot_values,
+)
 from headwater._duckdb.tree import arguments_of, constant_of, path_of
 from headwater._duckdb.views import Macro, Views
 from headwater._sources.names import DECODED
 
 # A statement that compares whole rows has one of these words.
-ROW_KEYWORDS = {"distinct", "union", "except", "intersect", "natural", "group", "partition"}
+_SET_KEYWORDS = {"distinct", "union", "except", "intersect", "natural"}
+ROW_KEYWORDS = {*_SET_KEYWORDS, "group", "partition", "pivot", "pivot_wider"}
 
 
 class _Column(NamedTuple):
@@ -73,7 +82,8 @@ class Comparisons:
     """Checks one statement, whose topics have their rows.
 
     Args:
-        added: the columns that each topic has only because the statement names them, by the name of its view.
+        added: the columns that each topic has only because the statement names them, by the name of its view. Also
+            those that a table has got in this way.
         needs_zone: whether times without a zone are ambiguous.
     """
 
@@ -89,15 +99,40 @@ class Comparisons:
         )
         self._parameters = {str(name).lower(): marks.of_parameter(f"${name}", value) for name, value in values}
 
-    def check(self, statement: str) -> None:
-        """Raises a `QueryError` for the first wrong comparison. A view is checked where it is used."""
-        before, text = split_query(statement)
-        if not defines_view(before):
+    def check(self, statement: str) -> list[str]:
+        """Raises a `QueryError` for the first wrong comparison. Returns the added columns of the statement's query.
+
+        A view, a macro or a prepared statement is checked where it is used.
+        """
+        if defined_name(statement) and not created_table(statement):
+            return []
+        try:
+            columns = self._text(split_query(statement)[1])
+        except tree.NOT_UNDERSTOOD:
+            self._check_names(statement)
+            return []
+        return [column.name for column in columns if column.marks != _named(column.marks)]
+
+    def _check_names(self, statement: str) -> None:
+        """Assumes that a statement compares everything that it names."""
+        names = self._views.used_names(statement)
+        tables = {name.lower() for (name,) in self._connection.execute("SHOW TABLES").fetchall()} & names
+        columns: _Columns = []
+        for table in sorted(tables):
             with suppress(*tree.NOT_UNDERSTOOD):
-                self._text(text)
+                columns += self._table(table, _EMPTY)
+        values = [marks.flattened(column.marks, names) for column in columns if column.name in names]
+        values += [*self._parameters.values(), *map(marks.of_clock, names)]
+        values += map(self._variable, names if "getvariable" in names else ())
+        self._compare(values, verb="is in one statement with")
+        keywords = [keyword(token) for token in tokens(statement)]
+        has_star = any(word == "*" and before in ("select", "distinct", ".") for before, word in pairwise(keywords))
+        if has_star and "exclude" not in keywords:
+            for operation in sorted(_SET_KEYWORDS.intersection(keywords)):
+                marks.require_no_added(operation.upper(), (column.marks for column in columns))
 
     def _text(self, text: str, scope: _Scope = _EMPTY) -> _Columns:
-        [statement] = tree.serialize(self._connection, text)["statements"]
+        [statement] = tree.serialize(self._connection, with_pivot_values(text))["statements"]
         return self._query(statement["node"], scope)
 
     def _query(self, node: Any, scope: _Scope) -> _Columns:
@@ -212,10 +247,27 @@ class Comparisons:
                 rows = [[self._value(each, scope) for each in row] for row in node["values"]]
                 return [_Column(f"col{at}", union(values)) for at, values in enumerate(zip(*rows, strict=True))]
             case {"type": "PIVOT"}:
-                self._from(node["source"], scope)
+                return self._pivot(node, scope)
             case {"type": "SHOW_REF", "show_type": "SUMMARY", "query": dict(query)}:
                 self._query(query, scope)
         return []
+
+    def _pivot(self, node: Any, scope: _Scope) -> _Columns:
+        """Returns the columns that group the rows. Without `GROUP BY`, these are all that the pivot does not use."""
+        columns = self._from(node["source"], scope)
+        parts = [node["aggregates"], node["pivots"]]
+        self._visit(parts, scope.inside(columns))
+        if groups := set(map(str.lower, node["groups"])):
+            return [each for each in _without_added(columns, groups) if each.name in groups]
+        used = {path[-1] for path in map(path_of, tree.nodes(parts)) if path}
+        columns = [each for each in columns if each.name not in used]
+        if not node["unpivot_names"]:
+            marks.require_no_added("PIVOT", (column.marks for column in columns))
+        return columns
+
+    def _variable(self, name: str) -> Marks:
+        [kind] = self._connection.sql("SELECT getvariable(?)", params=[name]).types
+        return marks.of_type(name, kind)
 
     def _table(self, name: str, scope: _Scope, qualifiers: Sequence[str] = ()) -> _Columns:
         if name in scope.ctes and not any(qualifiers):
@@ -321,6 +373,8 @@ class Comparisons:
             self._compare_rows("DISTINCT", [each for each in arguments if each["class"] != "STAR"], scope)
         if name in self._macros:
             return union(column.marks for column in self._macro(self._macros[name], values))
+        if name == "getvariable" and isinstance(variable := constant_of(arguments[0]), str):
+            return self._variable(variable)
         if name == "struct_pack":
             names = (each["alias"].lower() or (path_of(each) or ("",))[-1] for each in arguments)
             return union(map(marks.within, names, values))
@@ -342,12 +396,12 @@ class Comparisons:
     def _compare_rows(self, operation: str, expressions: Sequence[Any], scope: _Scope) -> None:
         marks.require_no_added(operation, [self._value(each, scope) for each in expressions])
 
-    def _compare(self, values: Sequence[Marks]) -> None:
+    def _compare(self, values: Sequence[Marks], verb: str = "is compared with") -> None:
         if self._needs_zone and (time := marks.ambiguous_time(values)):
             # A new cursor has DuckDB's default, which is the zone of this machine.
             with self._connection.cursor() as cursor:
                 [(zone,)] = cursor.execute("SELECT current_setting('TimeZone')").fetchall()
-            raise marks.missing_zone(time, zone)
+            raise marks.missing_zone(time, verb, zone)
 
     @cached_property
     def _user_views(self) -> dict[str, str]:

@@ -26,7 +26,7 @@ from headwater._duckdb.planner import Effort, Need, repeated_columns
 from headwater._duckdb.query import RESULT, Query
 from headwater._duckdb.reader import Part, Reader
 from headwater._duckdb.rows import Rows
-from headwater._duckdb.script import keyword, quoted, split_query, tokens
+from headwater._duckdb.script import created_table, keyword, quoted, split_query, tokens
 from headwater._duckdb.views import View, Views
 from headwater._sources.source import Source
 from headwater.errors import CorruptRecordError
@@ -146,10 +146,14 @@ class Executor:
             effort = effort._replace(searches=effort.searches + 1)
 
     def _check_comparisons(self, statement: str) -> None:
-        compares_added = any(self._added.values()) and not ROW_KEYWORDS.isdisjoint(self._names)
-        if compares_added or self._needs_zone:
-            added = {view.name.lower(): self._added.get(view.table, []) for view in self._views.current}
-            Comparisons(self._views, added, self._params, needs_zone=self._needs_zone).check(statement)
+        added = {view.name.lower(): self._added.get(view.table, []) for view in self._views.current}
+        added = self._views.added_to_tables | added
+        table = created_table(statement)
+        follows_added = any(added.values()) and (table or not ROW_KEYWORDS.isdisjoint(self._names))
+        if follows_added or self._needs_zone:
+            columns = Comparisons(self._views, added, self._params, needs_zone=self._needs_zone).check(statement)
+            if table:
+                self._views.added_to_tables[table] = columns
 
     def _read(self, reader: Reader, needs: Mapping[View, Need], effort: Effort) -> list[Part]:
         """Begins an attempt, and gives each view its rows."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from datetime import date
 from enum import Enum
 from itertools import combinations
@@ -72,6 +72,16 @@ def field(marks: Marks, path: Path) -> Marks:
     return frozenset(mark._replace(path=mark.path[len(path) :]) for mark in marks if mark.path[: len(path)] == path)
 
 
+def flattened(marks: Marks, fields: Collection[str]) -> Marks:
+    """Returns the marks of a value and of these fields in it."""
+    return frozenset(mark._replace(path=()) for mark in marks if all(name in fields for name in mark.path))
+
+
+def of_clock(name: str) -> Marks:
+    """Returns the marks of a keyword or a function, if it gives an instant."""
+    return INSTANT if name in CLOCK_NAMES or name in _INSTANTS or name == "timestamptz" else NONE
+
+
 def of_type(name: str, kind: Any) -> Marks:
     """Returns the marks of a column with this type of DuckDB."""
     if kind.id == "struct":
@@ -133,10 +143,10 @@ def _times(marks: Marks, kind: Kind) -> list[Mark]:
     return [mark for mark in marks if mark.kind is kind and not mark.path]
 
 
-def missing_zone(time: Mark, local_zone: str) -> QueryError:
+def missing_zone(time: Mark, verb: str, local_zone: str) -> QueryError:
     cast = f"; also write `epoch({time.name}::TIMESTAMPTZ)`" if time.is_epoch else ""
     return QueryError(
-        f"`{time.name}` has no time zone, but is compared with the current time or another time with a zone",
+        f"`{time.name}` has no time zone, but {verb} the current time or another time with a zone",
         hint=f"if it is local time, as from `datetime.now()`, begin the query with `SET TimeZone = '{local_zone}';`, "
         f"and otherwise with its zone, such as 'UTC'{cast}",
     )

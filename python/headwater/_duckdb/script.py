@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from itertools import pairwise, takewhile
 
 from headwater._duckdb.query import PLACEHOLDER, RESULT_DATABASE
@@ -10,6 +11,8 @@ from headwater._process.extras import require
 
 # The beginning of a token: a name in double quotes, a string, or a word.
 _NAME = re.compile(r""""((?:[^"]|"")*)"|'((?:[^']|'')*)'|(\w+)""")
+_PIVOTS = ("pivot", "pivot_wider")
+_AFTER_PIVOT_COLUMNS = ("using", "group", "order", "limit", "offset", ")", ";", "")
 _ALL_TABLES = f"""
     SELECT database, schema, name,
         if(column_names = ['{PLACEHOLDER}'], NULL, column_names) AS column_names,
@@ -59,6 +62,14 @@ def defined_name(statement: str) -> str | None:
     return min(names(parts[end - 1]), default=None)
 
 
+def created_table(statement: str) -> str | None:
+    """Returns the name in `CREATE TABLE name AS`, in lower case."""
+    parts = tokens(statement.lower())
+    keywords = [keyword(part) for part in parts]
+    end = keywords.index("as") if keywords[:1] == ["create"] and "as" in keywords else 0
+    return min(names(parts[end - 1]), default=None) if "table" in keywords[:end] else None
+
+
 def defines_view(before: list[str]) -> bool:
     """Returns whether the keywords before a query, as `split_query` returns them, create a view."""
     return before[:1] == ["create"] and "view" in before and "table" not in before
@@ -92,6 +103,43 @@ def without_internals(text: str) -> str:
     return text
 
 
+def with_pivot_values(text: str) -> str:
+    """Gives each column of a `PIVOT` a list of values. Without one, DuckDB has no syntax tree for the statement."""
+    if "pivot" not in text.lower():
+        return text
+    parts = [*tokens(text), ""]
+    keywords = [keyword(part) for part in parts]
+    for pivot in (at for at, word in enumerate(keywords) if word in _PIVOTS):
+        if keywords[pivot + 1] == "(" and any(
+            keywords[at] == "for" for at in _outside_parentheses(keywords, pivot + 2)
+        ):
+            # The form of standard SQL always has the lists.
+            continue
+        start = None
+        for at in _outside_parentheses(keywords, pivot):
+            if keywords[at] in ("on", "in"):
+                start = at if keywords[at] == "on" else -1
+            elif start is not None and keywords[at] in (",", *_AFTER_PIVOT_COLUMNS):
+                if start >= 0:
+                    parts[start] += "\n("
+                    parts[at] = f"\n) IN (NULL) {parts[at]}"
+                if keywords[at] != ",":
+                    break
+                start = at
+    return "".join(parts)
+
+
+def _outside_parentheses(keywords: list[str], start: int) -> Iterator[int]:
+    """Yields the positions from `start` on that are at its level, and the parenthesis that ends this level."""
+    depth = 0
+    for at, word in enumerate(keywords[start:], start):
+        if depth == 0:
+            yield at
+        depth += (word == "(") - (word == ")")
+        if depth < 0:
+            return
+
+
 def split_script(text: str) -> tuple[list[str], str]:
     """Returns the statements that end with `;`, and the unfinished one after them."""
     parts: list[list[str]] = [[]]
@@ -109,19 +157,6 @@ def statements(text: str) -> list[str]:
     return [*complete, rest] if rest else complete
 
 
-def _end_of_query(keywords: list[str], start: int) -> int:
-    """Returns the position of the parenthesis that encloses the query at `start`, or else the end of the statement."""
-    depth = 0
-    for at, word in enumerate(keywords[start:], start):
-        if word == "(":
-            depth += 1
-        elif word == ")":
-            depth -= 1
-        if depth < 0:
-            return at
-    return len(keywords)
-
-
 def split_query(statement: str) -> tuple[list[str], str]:
     """Returns the keywords before the query of `COPY`, `CREATE`, `EXPLAIN` or `INSERT`, and the text of that query.
 
@@ -130,7 +165,7 @@ def split_query(statement: str) -> tuple[list[str], str]:
     parts = tokens(statement)
     keywords = [keyword(part) for part in parts]
     start = next((at for at, word in enumerate(keywords) if word in ("select", "from", "with")), len(parts))
-    end = _end_of_query(keywords, start)
+    end = next((at for at in _outside_parentheses(keywords, start) if keywords[at] == ")"), len(parts))
     before = [word for word in keywords[:start] if word != "("]
     match before:
         case ["copy"] | ["explain"] | ["explain", "analyze"]:

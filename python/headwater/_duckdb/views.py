@@ -55,6 +55,8 @@ class Views:
         self._frames = set(map(str.lower, frames))
         # The views of the running statement.
         self.current: list[View] = []
+        # The columns that each table of the user has only because its `CREATE` named them elsewhere.
+        self.added_to_tables: dict[str, list[str]] = {}
         # The Arrow streams of the running attempt, and the views over them.
         self._registered: list[str] = []
         self._created: list[str] = []
