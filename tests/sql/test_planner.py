@@ -517,3 +517,9 @@ def test_a_search_keeps_the_fields_that_it_has_added(broker: Any, topic: str, mo
 def test_a_constant_that_gives_no_bound_is_still_compared(broker: Any, events: str) -> None:
     query = "SELECT count(n) FROM events WHERE __offset = '5'::text AND __timestamp < now()"
     assert rows(query, broker) == [(3,)]
+
+
+def test_a_chain_of_ctes_that_are_each_used_twice_is_planned_once(parser: syntax.Parser) -> None:
+    steps = [f"s{at + 1} AS (FROM s{at} WHERE v >= (SELECT min(v) FROM s{at}))" for at in range(50)]
+    query = parser.parse(f"WITH s0 AS (FROM t), {', '.join(steps)} SELECT w FROM s50")
+    assert plan(query)["t"].columns == {"v", "w"}

@@ -111,14 +111,14 @@ class Found(NamedTuple):
 
 # A table by its name, and what one of its uses needs.
 _Uses = Iterator[tuple[str, Need]]
+# For the `id` of a relation: what was asked of it, and the answer. Without this, a chain of CTEs that each use the
+# previous one twice would take exponential time.
+_Known = dict[int, list[tuple[tuple[Need, bool], dict[str, Need]]]]
 
 
 def plan(query: Query) -> dict[str, Need]:
     """Returns the need of each table by its name."""
-    needs: dict[str, Need] = {}
-    for name, need in _uses(query, Need(is_result=True), is_nested=False):
-        needs[name] = _union(needs[name], need) if name in needs else need
-    return needs
+    return _needs(query, Need(is_result=True), {}, is_nested=False)
 
 
 def adjust(need: Need, record: RecordColumns, effort: Effort) -> Need:
@@ -189,14 +189,26 @@ def _union(one: Need, other: Need) -> Need:
     )
 
 
-def _uses(relation: Query | SetOperation | str, outer: Need, *, is_nested: bool) -> _Uses:
-    """Yields the tables of a relation. One that `is_nested` can see the columns of an enclosing query."""
+def _needs(relation: Query | SetOperation | str, outer: Need, known: _Known, *, is_nested: bool) -> dict[str, Need]:
+    """Returns the needs of a relation's tables. One that `is_nested` can see the columns of an enclosing query."""
+    answers = known.setdefault(id(relation), [])
+    for question, answer in answers:
+        if question == (outer, is_nested):
+            return answer
+    needs: dict[str, Need] = {}
+    for name, need in _uses(relation, outer, known, is_nested=is_nested):
+        needs[name] = _union(needs[name], need) if name in needs else need
+    answers.append(((outer, is_nested), needs))
+    return needs
+
+
+def _uses(relation: Query | SetOperation | str, outer: Need, known: _Known, *, is_nested: bool) -> _Uses:
     if isinstance(relation, Query):
-        yield from _query_uses(relation, outer, is_nested=is_nested)
+        yield from _query_uses(relation, outer, known, is_nested=is_nested)
     elif isinstance(relation, SetOperation):
         need = Need(limit=_limit_of_parts(relation, outer), ambiguous_names=outer.ambiguous_names)
         for part in relation.parts:
-            yield from _uses(part, need, is_nested=is_nested)
+            yield from _needs(part, need, known, is_nested=is_nested).items()
     elif outer.has_conditions and not outer.is_result:
         # Nothing would show whether the first records have held enough rows that meet the conditions.
         yield relation, replace(outer, limit=None)
@@ -204,9 +216,9 @@ def _uses(relation: Query | SetOperation | str, outer: Need, *, is_nested: bool)
         yield relation, outer
 
 
-def _query_uses(query: Query, outer: Need, *, is_nested: bool) -> _Uses:
+def _query_uses(query: Query, outer: Need, known: _Known, *, is_nested: bool) -> _Uses:
     for subquery in query.subqueries:
-        yield from _uses(subquery, Need(), is_nested=True)
+        yield from _needs(subquery, Need(), known, is_nested=True).items()
     for position, source in enumerate(query.inputs):
         need = Need(
             columns=_columns(query, source, outer),
@@ -216,7 +228,7 @@ def _query_uses(query: Query, outer: Need, *, is_nested: bool) -> _Uses:
         )
         need = _with_limit(need, query, source, outer)
         # A subquery in a join sees the tables before it.
-        for name, inner in _uses(source.relation, need, is_nested=is_nested or position > 0):
+        for name, inner in _needs(source.relation, need, known, is_nested=is_nested or position > 0).items():
             if query.purpose is Purpose.READ:
                 yield name, inner
             else:
