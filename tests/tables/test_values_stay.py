@@ -66,7 +66,8 @@ def test_pandas_gets_dates_as_from_sql(broker, topic):
     fill(broker, topic, [{"day": day} for day in (DAY, None, "0001-01-01", "9999-12-31")])
     days = broker.topics[topic].to_pandas().day
     assert (days == DAY).tolist() == [True, False, False, False]
-    pd.testing.assert_series_equal(days, headwater.sql(f'FROM "{topic}" ORDER BY __offset', broker).df().day)
+    from_sql = headwater.sql(f'FROM "{topic}" ORDER BY __offset', broker).df().day
+    pd.testing.assert_series_equal(days.dt.as_unit("us"), from_sql)
 
 
 @pytest.mark.parametrize("as_index", [False, True])
@@ -78,10 +79,18 @@ def test_a_filtered_frame_sends_dates_and_timestamps_as_they_were(broker, topic,
     assert sent_on(broker, topic, frame.set_index("day") if as_index else frame) == rows[:3]
 
 
+def test_dates_stay_with_their_column(broker, topic):
+    fill(broker, topic, [{"day": DAY, "at": MIDNIGHT, "n": n} for n in (1, 2)])
+    frame = headwater.scan(topic, broker, value_schema="at timestamp_ntz, ...").to_pandas()
+    frame = frame.rename(columns={"day": "at", "at": "day"}).merge(pd.DataFrame({"n": [1, 2], "price": [3, 4]}))
+    totals = pd.concat([frame, frame]).groupby(["at", "day"]).agg(total=("price", "sum"), last=("at", "max"))
+    assert sent_on(broker, topic, totals) == [{"at": DAY, "day": MIDNIGHT, "total": 14, "last": DAY}]
+
+
 def test_a_date_that_gets_a_time_or_a_zone_is_sent_with_it(broker, topic):
     fill(broker, topic, [{"later": DAY, "noon": DAY, "zoned": DAY}])
     frame = headwater.scan(topic, broker).to_pandas()
-    frame["later"] += pd.Timedelta(days=1)
+    frame["later"] += pd.DateOffset(days=1)
     frame["noon"] += pd.Timedelta(hours=12)
     frame["zoned"] = frame["zoned"].dt.tz_localize("UTC")
     assert sent_on(broker, topic, frame) == [
@@ -182,3 +191,12 @@ def test_an_event_of_a_connector_with_an_added_field_needs_a_choice(broker, topi
     fill(broker, topic, [EVENT | {"tenant": "a"}])
     with pytest.raises(MisuseError, match='envelope="debezium"'):
         headwater.scan(topic, broker).to_arrow()
+
+
+@pytest.mark.filterwarnings("error")
+def test_many_integer_columns_with_nulls_stay_exact_and_in_order(broker, topic):
+    row = {f"c{at}": 2**60 + at if at % 2 else [{"day": DAY}] if at == 100 else "x" for at in range(400)}
+    fill(broker, topic, [row, {"c0": "y"}])
+    frame = headwater.scan(topic, broker).to_pandas()
+    assert list(frame) == [*row, "__key"]
+    assert frame["c399"].tolist() == [2**60 + 399, pd.NA]

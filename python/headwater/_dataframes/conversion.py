@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import sys
 from typing import Any
 from uuid import UUID
@@ -55,7 +56,7 @@ def _from_pandas(frame: Any) -> Any:
         if pa.types.is_dictionary(field.type) and isinstance(field.type.value_type, pa.BaseExtensionType):
             chunks = [chunk.dictionary.take(chunk.indices) for chunk in table[index].chunks]
             table = table.set_column(index, field.name, pa.chunked_array(chunks, field.type.value_type))
-    return dates.restored(table, frame)
+    return dates.restored(table)
 
 
 def _without_masks(frame: Any) -> Any:
@@ -105,25 +106,28 @@ def to_pandas(table: Any) -> Any:
     import pandas as pd
     import pyarrow as pa
 
+    # Each `insert` takes time for all columns, so pyarrow makes the nullable integers, of which there can be thousands.
+    nullable = []
     exact = {}
-    for field, column in zip(table.schema, table.columns, strict=True):
+    for index, (field, column) in enumerate(zip(table.schema, table.columns, strict=True)):
         nested = _nested_types(field.type)
         if variants.has_json(field):
-            exact[field.name] = pd.Series(variants.to_objects(column, field), dtype=object)
+            exact[index] = pd.Series(variants.to_objects(column, field), dtype=object)
         elif pa.types.is_integer(field.type) and column.null_count:
-            nullable = pd.api.types.pandas_dtype(str(field.type).replace("int", "Int").replace("uI", "UI"))
-            exact[field.name] = column.to_pandas(types_mapper={field.type: nullable}.get)
+            dtype = str(field.type).replace("int", "Int").replace("uI", "UI")
+            nullable.append({"name": field.name, "pandas_type": "object", "numpy_type": dtype, "metadata": None})
         elif _needs_arrow_type(field.type, nested):
-            exact[field.name] = pd.arrays.ArrowExtensionArray(column)
+            exact[index] = pd.arrays.ArrowExtensionArray(column)
         elif any(pa.types.is_temporal(kind) or kind in (pa.string_view(), pa.binary_view()) for kind in nested):
             # pyarrow would turn lists into NumPy arrays, which have no time zones and no views.
-            exact[field.name] = pd.Series(column.to_pylist(), dtype=object)
+            exact[index] = pd.Series(column.to_pylist(), dtype=object)
+    others = dates.as_timestamps(table.select([index for index in range(table.num_columns) if index not in exact]))
+    described = others.replace_schema_metadata({"pandas": json.dumps({"index_columns": [], "columns": nullable})})
     # The option keeps the integers inside structs and lists exact.
-    frame = dates.as_timestamps(table.drop_columns(list(exact))).to_pandas(integer_object_nulls=True)
-    for name, column in exact.items():
-        frame.insert(table.column_names.index(name), name, column)
+    frame = described.to_pandas(integer_object_nulls=True)
+    for index, column in exact.items():
+        frame.insert(index, table.field(index).name, column)
     variants.remember_types(frame, table.schema)
-    dates.remember(frame, table.schema)
     return frame
 
 
