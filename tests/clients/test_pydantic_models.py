@@ -170,3 +170,19 @@ def test_a_missing_time_of_pandas_is_null(sent):
     [text] = sent(Visit(left_at=pd.NaT))
     assert text.endswith('"leftAt":null}')
     assert CARD not in text
+
+    class Tour(BaseModel):
+        visits: list[Visit]
+        breaks: dict[str, dt.datetime | None]
+
+    [nested] = sent(Tour(visits=[Visit(left_at=pd.NaT)], breaks={"noon": pd.NaT}))
+    assert nested == f'{{"visits":[{text}],"breaks":{{"noon":null}}}}'
+
+
+def test_a_dump_that_would_skip_json_serializers_is_refused(sent):
+    class Plain(Payment):
+        def model_dump(self):
+            return super().model_dump()
+
+    with pytest.raises(MisuseError, match=r"`Plain\.model_dump` does not accept `mode`"):
+        sent(Plain())

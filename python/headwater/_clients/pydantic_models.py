@@ -7,12 +7,15 @@ writer imports this module when it first meets such a class.
 from __future__ import annotations
 
 import dataclasses
+import inspect
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
 import pydantic
 import pydantic_core
+
+from headwater.errors import MisuseError
 
 _Schema = Mapping[str, Any]
 _Fallback = Callable[[Any], Any]
@@ -60,6 +63,7 @@ def _dump_of_model(cls: type[pydantic.BaseModel], fallback: _Fallback) -> Callab
     if cls.model_dump_json is not pydantic.BaseModel.model_dump_json:
         return lambda model: _by_alias(model.model_dump_json).encode()
     if cls.model_dump is not pydantic.BaseModel.model_dump:
+        _require_mode(cls)
         return lambda model: pydantic_core.to_json(_by_alias(model.model_dump, mode="json"), inf_nan_mode="null")
 
     def dump(model: pydantic.BaseModel) -> bytes:
@@ -67,12 +71,31 @@ def _dump_of_model(cls: type[pydantic.BaseModel], fallback: _Fallback) -> Callab
             return model.__pydantic_serializer__.to_json(model, by_alias=True, fallback=fallback)
         except pydantic_core.PydanticSerializationError:
             # Pydantic accepts the missing time of pandas, but cannot write it.
-            missing = [name for name, value in vars(model).items() if type(value).__name__ == "NaTType"]
-            if not missing:
-                raise
-            return dump(model.model_copy(update=dict.fromkeys(missing)))
+            cleaned = _without_missing_times(model)
+        return model.__pydantic_serializer__.to_json(cleaned, by_alias=True, fallback=fallback)
 
     return dump
+
+
+def _without_missing_times(value: Any) -> Any:
+    if isinstance(value, pydantic.BaseModel):
+        return value.model_copy(update=_without_missing_times(vars(value)))
+    if type(value) is dict:
+        return {key: _without_missing_times(item) for key, item in value.items()}
+    if type(value) in (list, tuple):
+        return type(value)(map(_without_missing_times, value))
+    return None if type(value).__name__ == "NaTType" else value
+
+
+def _require_mode(cls: type[pydantic.BaseModel]) -> None:
+    """Without `mode`, a dump would skip the JSON serializers, which may mask a value."""
+    try:
+        inspect.signature(cls.model_dump).bind_partial(mode="json")
+    except TypeError:
+        raise MisuseError(
+            f"`{cls.__name__}.model_dump` does not accept `mode`, so it cannot give the JSON of the model",
+            hint="let it pass `**options` on to `super().model_dump`, or send `model.model_dump()`",
+        ) from None
 
 
 def _by_alias(dump: Callable[..., Any], **options: Any) -> Any:
