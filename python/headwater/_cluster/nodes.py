@@ -132,6 +132,8 @@ class Nodes:
         security = self.secrets.broker_settings(address, _NODE_LISTENER) if self.secrets else {}
         return {
             **security,
+            # As for a server without a configuration file, instead of Kafka's 3 seconds.
+            "group.initial.rebalance.delay.ms": 200,
             "node.id": node,
             "listeners": f"{protocol}://{address},{_NODE_LISTENER}://{_HOST}:{ports.listener}",
             "advertised.listeners": f"{protocol}://{address},{_NODE_LISTENER}://{_HOST}:{ports.relay}",
