@@ -31,7 +31,7 @@ static OPEN: Mutex<Vec<Entry>> = Mutex::new(Vec::new());
 
 /// Remembers a new producer.
 pub(crate) fn add(py: Python<'_>, producer: &Arc<Producer>, reports: &Arc<Reports>) -> PyResult<()> {
-    py.import("headwater._clients.at_exit")?.call_method0("watch")?;
+    crate::provided::module(py, "at_exit")?.call_method0("watch")?;
     let producer = Arc::downgrade(producer);
     let reports = Arc::clone(reports);
     OPEN.lock().push(Entry { owner: OwnerProcess::current(), producer, reports });
