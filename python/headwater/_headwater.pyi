@@ -33,6 +33,7 @@ from headwater._clients.types import (
     TopicPartition,
 )
 from headwater._display.console_link import ConsoleLink
+from headwater._files.options import ColumnType, DateOrder, FileFormat, Paths
 from headwater._topic import Topics
 from headwater.errors import HeadwaterError
 
@@ -496,6 +497,61 @@ class Producer:
                 every other error, including Ctrl-C. The message names the row, counted from 0.
             TimedOutError: `buffer_memory` was full for longer than `max_block_ms`.
         """
+    def send_file(
+        self,
+        topic: str,
+        files: Paths,
+        *,
+        key: str | None = None,
+        timestamp: str | None = None,
+        format: FileFormat | None = None,
+        encoding: str | None = None,
+        delimiter: str | None = None,
+        header_line: int | None = None,
+        columns: Sequence[str] | None = None,
+        types: Mapping[str, ColumnType] | None = None,
+        decimal: Literal[".", ","] | None = None,
+        date_order: DateOrder | None = None,
+        null: str | None = None,
+    ) -> int:
+        """Produces one record per row of a file, waits until they are delivered, and returns their number.
+
+        >>> from pathlib import Path
+        >>> _ = Path("cars.json").write_text('[{"name": "fiat 128", "mpg": 29.5}, {"name": "volvo 245"}]')
+        >>> with headwater.Producer(broker) as producer:
+        ...     producer.send_file("cars", "cars.json", key="name")
+        2
+
+        A row of CSV, JSON or Parquet becomes a JSON value, and a line of text stays text. Blank lines are skipped.
+        Files may be compressed with gzip or zstd, and larger than memory. CSV needs the extra `sql`.
+
+        A column of CSV has numbers, booleans or dates if all rows of all files allow it, and is otherwise text. Empty
+        fields are null, and so are `NA` and `NULL` outside of text. `01234` is text.
+
+        Args:
+            topic: name of the topic.
+            files: a path, a pattern such as `logs/*.gz`, or a list of them.
+            key: the field whose text is the key; `user.id` is a nested one. Null means no key.
+            timestamp: the field with the timestamp: a date, a time, or seconds or milliseconds since 1970. A time
+                without a zone is in UTC. The default is the current time. See `send_arrow` about retention.
+            format: "csv", "tsv", "jsonl", "json" (an array, or a sequence of objects), "parquet" or "text". By default,
+                the suffix decides, and unknown ones are text.
+            encoding: of the text, such as "cp1252" or "utf-16"; default: UTF-8.
+            delimiter: the character between the fields of CSV; by default a comma, a semicolon, a tab or `|`.
+            header_line: the line of CSV that has the names, from 1; default: the first one below any titles.
+            columns: the names of the columns of CSV that has no header. With `header_line`, they replace that line.
+            types: "text", "int", "float" or "json" for columns of CSV. The name "*" stands for all others. "text" keeps
+                each field as it is, also an empty one.
+            decimal: the decimal mark of CSV. The other mark may group thousands.
+            date_order: whether `01/02/2012` is "day-first" or "month-first". It also allows years of two digits.
+            null: a text that is null in every column of CSV, such as "NA" or "?".
+
+        Raises:
+            MisuseError: a file is ambiguous, or a row cannot become a record. The message names the file, the row
+                (counted from 1, without the header and blank lines), and how many records were written.
+            FileNotFoundError: no file matches.
+        """
+    def _record_bytes_max(self) -> int: ...
     def poll(self, timeout: Duration | None = 0.0) -> int:
         """Runs pending delivery callbacks, waiting up to `timeout` for the first; returns how many ran."""
     def flush(self, timeout: Duration | None = None) -> None:
@@ -1944,6 +2000,67 @@ class TableReader:
     def __next__(self) -> TableRows: ...
     def advance(self) -> tuple[TableRows | None, list[Loss], list[str]]:
         """Returns the next rows or None, and the accepted losses and the warnings that `next` would issue."""
+
+@final
+class RecordFields:
+    """Where the rows of files have their keys and timestamps. Internal, like the next four, for `headwater._files`."""
+    def __new__(
+        cls,
+        key: str | list[str] | None,
+        timestamp: str | None,
+        date_order: str | None,
+        bytes_max: int,
+        bytes_setting: str,
+    ) -> Self: ...
+    def encode(self, rows: TableRows, rows_before: int) -> FileRecords:
+        """Returns the records of typed rows."""
+    def times(self, records: FileRecords, name: str) -> list[int | None]:
+        """Returns the times in a field, in milliseconds since 1970."""
+
+@final
+class FileRecords:
+    """The records of some rows of a file."""
+    def __len__(self) -> int: ...
+    @property
+    def nbytes(self) -> int:
+        """The size of the values."""
+    def row(self, index: int) -> int:
+        """Returns the number that a row has in its file, from 1."""
+    def record(self, index: int) -> tuple[bytes, bytes | None, int | None]:
+        """Returns the value, the key and the timestamp."""
+    def problems(self) -> dict[int, HeadwaterError]:
+        """Returns what is wrong with the bad rows, by ascending index."""
+    def slice(self, start: int, count: int, bytes_max: int | None = None) -> FileRecords: ...
+    def table(self, header: tuple[str, str] | None = None) -> TableRows:
+        """Returns the columns `value`, `key` and `timestamp`, and with a header also `headers`."""
+
+@final
+class TextSplitter:
+    """Splits one file of JSON or text into records."""
+    def __new__(cls, format: str, fields: RecordFields) -> Self: ...
+    def feed(self, data: bytes) -> FileRecords:
+        """Returns the rows that end in these bytes. No bytes mark the end of the file."""
+
+_CsvHeader: TypeAlias = tuple[list[str], list[bool], str, bool]
+
+@final
+class CsvTypes:
+    """Chooses the types of CSV columns from all their text fields, and converts these."""
+    def __new__(cls, types: dict[str, str], decimal: str | None, null: str | None, fields: RecordFields) -> Self: ...
+    def survey(self, header: _CsvHeader, rows: TableRows) -> tuple[int, str] | None:
+        """Adds rows. Returns the index and the problem of the first one that has too few or too many fields."""
+    def check(self, header: _CsvHeader) -> None:
+        """Raises `MisuseError` if a column is ambiguous."""
+    def encode(self, header: _CsvHeader, rows: TableRows, rows_before: int) -> FileRecords: ...
+
+@final
+class ParquetRows:
+    """The batches of any Parquet file, whose bytes `read(start, end)` returns."""
+    def __new__(cls, size: int, read: Callable[[int, int], bytes], rows_max: int) -> Self: ...
+    @property
+    def total(self) -> int: ...
+    def __iter__(self) -> Self: ...
+    def __next__(self) -> TableRows: ...
 
 @final
 class TableFile:

@@ -10,7 +10,7 @@
 //!
 //! `values` and `types` are the vocabulary of all of them: single values, and the types of fields. `send` is the way
 //! back, from Arrow batches to records. Scans, exports and `send` share the threads of a [`Pool`]. `ordering` decides
-//! which change of a key is the latest, and uses no other module.
+//! which change of a key is the latest, and uses no other module. `files` turns the rows of a user's files into records.
 //!
 //! All calls block, so make them outside the async runtime. An [`Interrupt`] is checked between batches.
 //!
@@ -18,6 +18,7 @@
 //! topics.
 
 pub mod exports;
+pub mod files;
 mod formats;
 mod interrupt;
 pub mod ordering;

@@ -1,14 +1,17 @@
 //! Reads a Parquet file through a function that returns byte ranges, so the file can be on any store.
 
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
+use arrow_schema::{Field, Schema, SchemaRef};
 use bytes::Bytes;
 use parquet::DecodeResult;
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::ArrowReaderOptions;
 use parquet::arrow::push_decoder::{ParquetPushDecoder, ParquetPushDecoderBuilder};
+use parquet::basic::LogicalType;
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{PageIndexPolicy, ParquetMetaData, ParquetMetaDataPushDecoder};
 
@@ -25,6 +28,8 @@ type ReadRange = dyn Fn(Range<u64>) -> Result<Bytes, ExportError> + Send;
 pub struct FileRows {
     decoder: ParquetPushDecoder,
     read: Box<ReadRange>,
+    /// Replaces the schema of the decoder.
+    schema: Option<SchemaRef>,
 }
 
 impl FileRows {
@@ -44,18 +49,43 @@ impl FileRows {
         let schema = footer.file_metadata().schema_descr();
         let fields = schema.root_schema().get_fields();
         let selected = (0..fields.len()).filter(|at| columns.0.fields().find(fields[*at].name()).is_some());
-        let fitting = footer.row_groups().iter().map(|group| {
-            (BATCH_BYTES.saturating_mul(group.num_rows()) / group.total_byte_size().max(1)).max(1) as usize
-        });
         // Other programs compact tables too, and store Arrow types such as views and dictionaries.
         let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
         let mut decoder = ParquetPushDecoderBuilder::try_new_decoder_with_options(footer.clone(), options)?
             .with_projection(ProjectionMask::roots(schema, selected))
-            .with_batch_size(fitting.fold(rows_max, usize::min));
+            .with_batch_size(batch_rows(&footer, rows_max));
         if let Some(rows) = rows {
             decoder = decoder.with_offset(rows.start).with_limit(rows.len());
         }
-        Ok(FileRows { decoder: decoder.build()?, read })
+        Ok(FileRows { decoder: decoder.build()?, read, schema: None })
+    }
+
+    /// Opens a file of any program, to read all columns with the types that it has stored. Also returns its rows.
+    ///
+    /// # Errors
+    /// Those of [`FileRows::open`].
+    pub fn open_foreign(
+        size: u64,
+        read: Box<ReadRange>,
+        rows_max: usize,
+    ) -> Result<(Self, i64), ExportError> {
+        let footer = Arc::new(footer(size, &*read)?);
+        let decoder = ParquetPushDecoderBuilder::try_new_decoder(footer.clone())?;
+        let stored = footer.file_metadata().schema_descr().root_schema().get_fields();
+        // The decoder would return a UUID as bytes, and JSON as a string.
+        let fields = decoder.schema().fields().iter().zip(stored).map(|(field, stored)| {
+            let mut field = Field::clone(field);
+            let extension = match stored.get_basic_info().logical_type_ref() {
+                Some(LogicalType::Uuid) => "arrow.uuid",
+                Some(LogicalType::Json) => "arrow.json",
+                _ => return field,
+            };
+            field.set_metadata(HashMap::from([("ARROW:extension:name".to_owned(), extension.to_owned())]));
+            field
+        });
+        let schema = Some(Arc::new(Schema::new(Vec::from_iter(fields))));
+        let decoder = decoder.with_batch_size(batch_rows(&footer, rows_max)).build()?;
+        Ok((FileRows { decoder, read, schema }, footer.file_metadata().num_rows()))
     }
 
     /// Returns the next batch with the types of the file, or `None` at the end.
@@ -68,7 +98,10 @@ impl FileRows {
                 DecodeResult::NeedsData(ranges) => {
                     self.decoder.push_ranges(ranges.clone(), read_all(&*self.read, ranges)?)?
                 }
-                DecodeResult::Data(batch) => return Ok(Some(batch)),
+                DecodeResult::Data(batch) => {
+                    let Some(schema) = &self.schema else { return Ok(Some(batch)) };
+                    return Ok(Some(RecordBatch::try_new(schema.clone(), batch.columns().to_vec())?));
+                }
                 DecodeResult::Finished => return Ok(None),
             }
         }
@@ -81,6 +114,14 @@ pub fn manifest_text(file: Vec<u8>) -> Option<String> {
     let file = Bytes::from(file);
     let footer = footer(size, &move |range| Ok(file.slice(range.start as usize..range.end as usize))).ok()?;
     footer.file_metadata().key_value_metadata()?.iter().find(|entry| entry.key == MANIFEST_KEY)?.value.clone()
+}
+
+fn batch_rows(footer: &ParquetMetaData, rows_max: usize) -> usize {
+    let groups = footer.row_groups().iter().filter(|group| group.num_rows() > 0);
+    let fitting = groups.map(|group| {
+        (BATCH_BYTES.saturating_mul(group.num_rows()) / group.total_byte_size().max(1)).max(1) as usize
+    });
+    fitting.fold(rows_max, usize::min)
 }
 
 fn footer(size: u64, read: &ReadRange) -> Result<ParquetMetaData, ExportError> {

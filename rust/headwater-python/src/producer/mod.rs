@@ -287,6 +287,21 @@ impl Producer {
         })
     }
 
+    #[pyo3(signature = (topic, files, **options))]
+    fn send_file<'py>(
+        slf: &Bound<'py, Self>,
+        topic: &Bound<'py, PyAny>,
+        files: &Bound<'py, PyAny>,
+        options: Option<&Bound<'py, PyDict>>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        slf.get().check_open(slf.py())?;
+        crate::provided::module(slf.py(), "files")?.call_method("send_file", (slf, topic, files), options)
+    }
+
+    fn _record_bytes_max(&self) -> usize {
+        self.inner.config().max_request_size
+    }
+
     #[pyo3(signature = (timeout=Some(Timeout(Duration::ZERO))))]
     fn poll(slf: &Bound<'_, Self>, timeout: Option<Timeout>) -> Outcome {
         call(slf, async move |py, this| {

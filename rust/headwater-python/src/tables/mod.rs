@@ -9,6 +9,7 @@ pub(crate) mod engine;
 pub(crate) mod export;
 pub(crate) mod export_plan;
 pub(crate) mod field_filter;
+pub(crate) mod files;
 pub(crate) mod formulas;
 pub(crate) mod glue;
 pub(crate) mod host;

@@ -1,0 +1,230 @@
+"""Lets DuckDB split a CSV file into text fields.
+
+DuckDB gets the whole dialect from us, and returns every row, with nulls for missing fields. Left to its sniffer, it
+would drop rows: those that begin with `#`, and all above a row that has one field more.
+"""
+
+from __future__ import annotations
+
+import glob
+import os
+import re
+import shutil
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from headwater._files.header import Header, find_header
+from headwater._files.opening import PIECE_BYTES, codec_of, decoded
+from headwater._files.options import FileOptions
+from headwater._headwater import TableRows
+from headwater._process.extras import require
+from headwater._process.platforms import open_shared
+from headwater.errors import HeadwaterError, MisuseError
+
+_SEPARATORS = ",;\t|"
+# The header is among this many rows.
+_HEAD_ROWS = 50
+_HEAD_CHARACTERS = 1 << 16
+_BATCH_ROWS_MAX = 16_384
+_COLUMNS_MAX = 20_000
+_QUOTE_HINT = 'a field with quotes must be enclosed in quotes, and have its own ones doubled: `"5"" disk"`'
+
+
+class RestartError(Exception):
+    """DuckDB needed other settings for this file. They are now set, and the file must be read again."""
+
+
+class CsvFile:
+    """One file. `header` is set by the first batch, and stays None if the file is empty."""
+
+    def __init__(self, path: Path, options: FileOptions, *, is_tsv: bool, row_bytes_max: int) -> None:
+        self.header: Header | None = None
+        # The rows with text above the header.
+        self.titles: list[str] = []
+        self._path = path.absolute()
+        self._options = options
+        self._copies = ExitStack()
+        self._line_bytes_max = max(2_000_000, 2 * row_bytes_max)
+        self._quote = '"'
+        try:
+            head = self._inspect()
+            if options.encoding:
+                self._copy(options.encoding, newline="")
+            lines = [line for line in re.split("[\r\n]", head, maxsplit=2000) if line.strip()][:_HEAD_ROWS]
+            self._is_empty = not lines
+            self._separator = options.delimiter or ("\t" if is_tsv else self._find_separator(lines))
+        except BaseException:
+            self.close()
+            raise
+        self._width = max(lines[0].count(self._separator) + 1 if lines else 1, len(options.columns or ()))
+        line_length = len(head) / max(head.count("\n"), head.count("\r"), 1)
+        self._batch_rows = max(_HEAD_ROWS, min(_BATCH_ROWS_MAX, int(PIECE_BYTES / max(line_length, 1))))
+        self.rows_estimate = self._characters / max(line_length, 1)
+
+    def _inspect(self) -> str:
+        """Reads the whole file once, which also checks its encoding and its compression. Returns its start."""
+        with open_shared(self._path) as file:
+            self._codec = codec_of(file) or "none"
+            with decoded(file, self._options.encoding) as text:
+                head = piece = text.read(_HEAD_CHARACTERS)
+                self._characters = quotes = 0
+                while piece:
+                    self._characters += len(piece)
+                    quotes += piece.count('"')
+                    piece = text.read(PIECE_BYTES)
+                self._has_mixed_line_ends = isinstance(text.newlines, tuple)
+        self._may_end_in_quotes = quotes % 2 == 1
+        return head.removeprefix("\ufeff")
+
+    def _copy(self, encoding: str | None, *, newline: str | None) -> None:
+        """Continues with a temporary copy in UTF-8."""
+        copy = Path(self._copies.enter_context(tempfile.TemporaryDirectory(prefix="headwater-")), "copy.csv")
+        with (
+            open_shared(self._path) as file,
+            decoded(file, encoding, newline) as text,
+            copy.open("w", encoding="utf-8", newline="") as target,
+        ):
+            shutil.copyfileobj(text, target)
+        self._path = copy
+        self._codec = "none"
+
+    def _find_separator(self, lines: list[str]) -> str:
+        """Asks DuckDB, unless the first line has only one candidate, and most lines have it too."""
+        common = [each for each in _SEPARATORS if 2 * sum(each in line for line in lines) > len(lines)]
+        first = [each for each in _SEPARATORS if lines and each in lines[0]]
+        if len(first) == 1 and (first[0] in common or not common):
+            return first[0]
+        if not first and not common:
+            return ","
+        settings = "all_varchar=true, null_padding=true, strict_mode=false, sample_size=200"
+        with self._connected() as connection:
+            query = f"SELECT Delimiter FROM sniff_csv({self._source()}, {settings})"
+            (found,) = connection.sql(query).fetchone()
+        if found in common or (found in first and not common):
+            return str(found)
+        raise MisuseError(
+            "cannot tell what separates the fields", hint="name it with `delimiter`", arguments={"delimiter": None}
+        )
+
+    def _source(self) -> str:
+        """Returns the arguments that DuckDB's sniffer and its reader share."""
+        return (
+            f"{_literal(glob.escape(str(self._path)))}, compression='{self._codec}', header=false, comment='', "
+            f"quote='{self._quote}', escape='{self._quote}', max_line_size={self._line_bytes_max}, "
+            f"skip={(self._options.header_line or 1) - 1}"
+        )
+
+    def _query(self, *, is_strict: bool = True) -> str:
+        columns = ", ".join(f"c{index}: 'VARCHAR'" for index in range(self._width))
+        # No field is a bare line end, so an empty one stays empty. Padding needs a single thread.
+        return (
+            f"FROM read_csv({self._source()}, delim={_literal(self._separator)}, columns={{{columns}}}, "
+            "auto_detect=false, hive_partitioning=false, nullstr='\n', allow_quoted_nulls=false, "
+            f"null_padding=true, parallel=false, strict_mode={is_strict})"
+        )
+
+    def batches(self) -> Iterator[TableRows]:
+        """Yields the rows below the header.
+
+        Raises:
+            RestartError: only until the file has been read to its end once.
+        """
+        if self._is_empty:
+            return
+        with self._connected(self._adapt) as connection:
+            self._check_last_quote(connection)
+            is_first = True
+            with connection.sql(self._query()).to_arrow_reader(self._batch_rows) as reader:
+                for batch in reader:
+                    start = self._read_header(batch) if is_first else 0
+                    if start is not None:
+                        is_first = False
+                        yield TableRows(batch.slice(start))
+
+    def _read_header(self, batch: Any) -> int | None:
+        """Returns the index of the first row of data; None if the batch begins with too many empty rows."""
+        columns = [column.to_pylist() for column in batch.slice(0, _HEAD_ROWS).columns]
+        rows = [[field for field in row if field is not None] for row in zip(*columns, strict=True)]
+        if not any(field.strip() for row in rows for field in row):
+            if len(batch) > _HEAD_ROWS:
+                raise MisuseError(
+                    "the first rows are empty",
+                    hint="give the line that has the names with `header_line`",
+                    arguments={"header_line": None},
+                )
+            return None
+        self.header, start = find_header(rows, self._separator, self._options)
+        self.titles = list(filter(None, (" ".join(row).strip() for row in rows[: max(start - 1, 0)])))
+        return start
+
+    def _check_last_quote(self, connection: Any) -> None:
+        """With padding, the strict parser drops all that follows a quote that is never closed. The other keeps it."""
+        if not (self._quote and self._may_end_in_quotes):
+            return
+        queries = [f"SELECT count(COLUMNS(*)) {self._query(is_strict=is_strict)}" for is_strict in (True, False)]
+        if len({connection.sql(query).fetchone() for query in queries}) > 1:
+            self._adapt("unterminated quote")
+            raise MisuseError("a quote is never closed", hint=_QUOTE_HINT)
+        self._may_end_in_quotes = False
+
+    def _adapt(self, problem: str) -> None:
+        """Raises `RestartError` if other settings avoid this error of DuckDB."""
+        found = re.search(r"^Expected Number of Columns: \d+ Found: (\d+)", problem, re.M)
+        if found and self._width < int(found[1]) <= _COLUMNS_MAX:
+            # DuckDB only counts up to the first field that is too many.
+            self._width = max(int(found[1]), self._width + min(self._width + 4, 64))
+        elif "unterminated quote" in problem and self._separator == "\t" and self._quote:
+            # Many programs write tabs without any quoting, so a field can begin with a quote.
+            self._quote = ""
+        elif self._has_mixed_line_ends:
+            self._has_mixed_line_ends = False
+            self._copy(None, newline=None)
+        else:
+            return
+        raise RestartError
+
+    @contextmanager
+    def _connected(self, adapt: Callable[[str], None] | None = None) -> Iterator[Any]:
+        """Yields a connection, and converts its errors, which can also arrive through pyarrow."""
+        duckdb, pyarrow, database = _libraries(os.getpid())
+        try:
+            with closing(database.cursor()) as connection:
+                yield connection
+        except HeadwaterError:
+            raise
+        except (duckdb.Error, pyarrow.ArrowException, OSError) as error:
+            if isinstance(error, duckdb.InterruptException) or isinstance(error.__cause__, KeyboardInterrupt):
+                raise KeyboardInterrupt from None
+            if adapt:
+                adapt(str(error))
+            raise _explained(str(error)) from None
+
+    def close(self) -> None:
+        self._copies.close()
+
+
+@cache
+def _libraries(_process: int) -> tuple[Any, Any, Any]:
+    """Opens one database for each process, because that takes longer than reading a small file."""
+    duckdb = require("duckdb", "sql")
+    pyarrow = require("pyarrow", "sql")
+    return duckdb, pyarrow, duckdb.connect(config={"threads": 1, "autoinstall_known_extensions": False})
+
+
+def _literal(text: str) -> str:
+    return "'" + text.replace("'", "''") + "'"
+
+
+def _explained(problem: str) -> MisuseError:
+    """Leaves out the advice of DuckDB, which names its own options."""
+    line = re.search(r"CSV Error on Line: (\d+)\nOriginal Line: (.*)", problem)
+    place = f"line {line[1]}, `{line[2][:100]}`: " if line else ""
+    if "unterminated quote" in problem or "invalid state" in problem:
+        return MisuseError(f"{place}a quote is misplaced, or never closed", hint=_QUOTE_HINT)
+    if "Maximum line size" in problem:
+        return MisuseError(f"{place}the row is larger than a record can be, or has a quote that is never closed")
+    return MisuseError(f"{place}{problem.partition('Possible')[0].strip()[:300]}")
