@@ -147,6 +147,7 @@ nav:
           - Spark 3.5: guides/spark-3.md
           - Spark without Java: guides/sail.md
       - Build pipelines:
+          - Send records back: guides/copy.md
           - Stream processing: guides/streams.md
           - Connectors and CDC: guides/connect.md
       - Deploy:
@@ -187,7 +188,7 @@ nav:
           - Topics and Arrow: reference/python/arrow.md
           - Live views: reference/python/views.md
           - Exports: reference/python/lake.md
-          - Clones and mirrors: reference/python/copies.md
+          - Copies, clones and mirrors: reference/python/copies.md
           - Backups: reference/python/backups.md
           - Streams: reference/python/streams.md
           - Connect: reference/python/connect.md

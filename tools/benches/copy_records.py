@@ -1,0 +1,79 @@
+"""Compares `headwater copy` with `kcat -C | kcat -P`, from one node to another.
+
+    make bench NAME=copy
+
+The records have a key and a line of JSON. The times include the start of each command. kcat runs with its defaults, so
+it keeps neither timestamps nor headers, and writes no transactions.
+"""
+
+from __future__ import annotations
+
+import argparse
+import subprocess
+import sys
+import time
+from contextlib import ExitStack
+from pathlib import Path
+from statistics import median
+
+import headwater
+from compare_apache_kafka import REPOSITORY, Headwater, data_folder, machine, ratio
+from results import record
+
+TOPIC = "orders"
+PARTITIONS = 6
+KCAT = "`kcat -C \\| kcat -P`"
+COPY = "`headwater copy`"
+
+
+def fill(server: Headwater, records: int) -> None:
+    with headwater.Admin(server.bootstrap) as admin:
+        admin.create_topic(TOPIC, partitions=PARTITIONS)
+    keys = (f"customer-{number % 50_000}" for number in range(records))
+    values = (f'{{"id":{number},"city":"Oslo","note":"{number * 7919:070d}"}}' for number in range(records))
+    with headwater.Producer(server.bootstrap) as producer:
+        producer.produce_many(TOPIC, values, keys)
+
+
+def with_kcat(source: str, target: str) -> None:
+    read = ["kcat", "-C", "-b", source, "-t", TOPIC, "-K", "\t", "-e", "-q"]
+    with subprocess.Popen(read, stdout=subprocess.PIPE) as reader:
+        subprocess.run(["kcat", "-P", "-b", target, "-t", TOPIC, "-K", "\t"], stdin=reader.stdout, check=True)
+
+
+def with_copy(source: str, target: str) -> None:
+    command = [sys.executable, "-m", "headwater", "copy", TOPIC, TOPIC, "--source", source, "-b", target, "--quiet"]
+    subprocess.run(command, check=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--records", type=int, default=5_000_000, help="the size of the topic (default 5 million)")
+    parser.add_argument("--rounds", type=int, default=3, help="how often each is measured (default 3)")
+    parser.add_argument("--binary", type=Path, default=REPOSITORY / "target/release/headwater", help="the server")
+    arguments = parser.parse_args()
+    rates: dict[str, list[float]] = {KCAT: [], COPY: []}
+    with data_folder() as folder, ExitStack() as stack:
+        source = Headwater(arguments.binary, folder / "source", 1)
+        stack.callback(source.stop)
+        target = Headwater(arguments.binary, folder / "target", 1)
+        stack.callback(target.stop)
+        admin = stack.enter_context(headwater.Admin(target.bootstrap))
+        fill(source, arguments.records)
+        for _ in range(arguments.rounds):
+            for name, run in [(KCAT, with_kcat), (COPY, with_copy)]:
+                admin.create_topic(TOPIC, partitions=PARTITIONS)
+                began = time.perf_counter()
+                run(source.bootstrap, target.bootstrap)
+                rates[name].append(arguments.records / (time.perf_counter() - began))
+                assert headwater.scan(TOPIC, target.bootstrap, value_format="bytes").count() == arguments.records
+                admin.delete_topics(TOPIC)
+        print(f"{machine(folder)}. {arguments.records:,} records, medians of {arguments.rounds} rounds.\n")
+    print(f"| | records/s | compared with {KCAT} |\n|---|--:|--:|")
+    for name, values in rates.items():
+        print(f"| {name} | {median(values):,.0f} | {'' if name == KCAT else ratio(values, rates[KCAT])} |")
+        record(name, "records/s", {"Rate": values})
+
+
+if __name__ == "__main__":
+    main()
