@@ -17,6 +17,7 @@ MODULES = {
     "errors": "errors",
     "glue": "_clouds.glue",
     "html": "_display.html",
+    "kerberos": "_clouds.kerberos",
     "logins": "_clouds.logins",
     "mistakes": "_arguments.mistakes",
     "notebook": "_display.notebook",

@@ -1,1 +1,1 @@
-"""Calls the libraries of Amazon, Microsoft and Google for Rust."""
+"""Calls the libraries of Amazon, Microsoft, Google and Kerberos for Rust."""

@@ -164,6 +164,11 @@ impl HttpOptions {
             let Some(mechanism) = client.security.take_login() else {
                 return Err(invalid("a login needs `security.protocol` with SASL, and `sasl.mechanism`"));
             };
+            if mechanism == "GSSAPI" {
+                return Err(invalid(
+                    "callers log in with a password or an OAuth token, which GSSAPI cannot check",
+                ));
+            }
             Login::User(vec![mechanism])
         } else if client.security.is_plaintext() && !self.needs_token {
             Login::Anonymous

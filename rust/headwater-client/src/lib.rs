@@ -10,7 +10,7 @@
 //! tasks are spawned through the [`Env`](headwater_env::Env) and end when the object that started them is closed or
 //! dropped. Fetched data is returned as the bytes of whole batches; the caller decodes it.
 //!
-//! Not supported: Kerberos. Keys and values are bytes; the caller serializes them.
+//! Kerberos needs the Python package. Keys and values are bytes; the caller serializes them.
 //!
 //! A missing permission is reported at once, but the background tasks keep trying. So a client works again shortly
 //! after an ACL allows the operation.
@@ -54,7 +54,10 @@ pub use consumer::{
 pub use error::{Blocked, ClientError, ProduceError, TooLarge, UnreachableBroker, WrongCluster};
 pub use headwater_mirror::Origin;
 pub use headwater_protocol::ErrorCode;
-pub use headwater_security::{CloudLogin, SecuritySettings, Token, TokenCallback};
+pub use headwater_security::{
+    CloudLogin, KerberosExchange, KerberosExchanges, KerberosLogin, LoginError, SecuritySettings, Token,
+    TokenCallback,
+};
 pub use link::Link;
 pub use metadata::{ClusterMetadata, Node, PartitionMetadata, TopicMetadata};
 pub use net::{Bootstrap, ConnectionId, KnownCluster};

@@ -141,6 +141,7 @@ mod _headwater {
         super::runtime::watch_forks()?;
         headwater_registry::set_glue_client(super::tables::glue::schema_version);
         headwater_client::CloudLogin::provide(super::convert::tokens::of_cloud);
+        headwater_client::KerberosLogin::provide(super::convert::kerberos::exchanges);
         headwater_bucket::provide_libraries(&super::convert::tokens::BucketLogins);
         module.add("__version__", env!("CARGO_PKG_VERSION"))?;
         Ok(())

@@ -15,7 +15,8 @@
 //!
 //! No type of this crate shows a password, key or token in `Debug` or in an error.
 //!
-//! Deliberately absent: Kafka's messages, which the caller wraps around those of a login, and Kerberos.
+//! Deliberately absent: Kafka's messages, which the caller wraps around those of a login, and Kerberos for
+//! listeners.
 
 mod audit;
 mod authority;
@@ -39,6 +40,7 @@ pub use cloud::CloudLogin;
 use headwater_env::Env;
 use headwater_error::Explain;
 pub use sasl::jaas::JaasFile;
+pub use sasl::kerberos::{KerberosExchange, KerberosExchanges, KerberosLogin};
 pub use sasl::oauth::{Issued, Tokens};
 pub use sasl::scram::ScramMechanism;
 pub use sasl::{Conversation, LoginError, Sasl};

@@ -17,6 +17,8 @@ use crate::token::TokenCallback;
 /// Selects the login of a cloud.
 pub(crate) const LOGIN: &str = "headwater.login";
 pub(crate) const RETRY_FIRST_TOKEN: &str = "headwater.retry.first.token";
+/// Java's login module for GSSAPI, without its package.
+pub(crate) const KERBEROS_MODULE: &str = "Krb5LoginModule";
 /// The settings in which a vendor's file names the Java class of its login.
 pub(crate) const HANDLERS: [&str; 2] =
     ["sasl.login.callback.handler.class", "sasl.client.callback.handler.class"];
@@ -48,6 +50,10 @@ const NAMES: &[&[&str]] = &[
     &["sasl.username", "sasl.plain.username"],
     &["sasl.password", "sasl.plain.password"],
     &["sasl.jaas.config"],
+    &["sasl.kerberos.service.name"],
+    &["sasl.kerberos.domain.name"],
+    &["sasl.kerberos.principal"],
+    &["sasl.kerberos.keytab"],
     &["sasl.login.callback.handler.class"],
     &["sasl.oauthbearer.method"],
     &["sasl.oauthbearer.token.endpoint.url"],
@@ -230,6 +236,11 @@ impl SecuritySettings {
         CLOUDS.into_iter().find(|cloud| cloud.eq_ignore_ascii_case(&given.value))
     }
 
+    /// Returns whether the login uses Kerberos.
+    pub fn has_kerberos(&self) -> bool {
+        self.completed().mechanism().as_deref() == Some("GSSAPI")
+    }
+
     /// Returns the settings of the schema registry, without the prefix `schema.registry.`.
     pub fn registry_settings(&self) -> &BTreeMap<String, String> {
         &self.registry
@@ -253,13 +264,24 @@ impl SecuritySettings {
         Some(self.given.get("sasl.mechanism")?.value.to_ascii_uppercase())
     }
 
-    /// Adds the defaults of `headwater.login`, or the login that a vendor's settings for Java stand for.
+    /// Adds the defaults of `headwater.login` and of Kerberos, or the login that a vendor's settings for Java stand for.
     fn completed(&self) -> Self {
         let mut all = self.clone();
         if self.given.contains_key(LOGIN) {
             for (key, value) in [("security.protocol", "SASL_SSL"), ("sasl.mechanism", "OAUTHBEARER")] {
                 all.given.entry(key.to_owned()).or_insert_with(|| Given::new(key, value));
             }
+        }
+        // GSSAPI is the default of Java and librdkafka, so their files for Kerberos often name no mechanism.
+        let is_about_kerberos = |(key, given): (&String, &Given)| {
+            key.starts_with("sasl.kerberos.")
+                || (key == "sasl.jaas.config" && given.value.contains(KERBEROS_MODULE))
+        };
+        let protocol =
+            self.given.get("security.protocol").and_then(|given| SecurityProtocol::from_name(&given.value));
+        if protocol.is_some_and(SecurityProtocol::has_sasl) && self.given.iter().any(is_about_kerberos) {
+            let key = "sasl.mechanism";
+            all.given.entry(key.to_owned()).or_insert_with(|| Given::new(key, "GSSAPI"));
         }
         let cloud = match all.mechanism().as_deref() {
             // MSK offers both mechanisms on the same port, with the same permissions.

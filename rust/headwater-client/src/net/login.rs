@@ -98,7 +98,8 @@ impl Session {
             ErrorCode::IllegalSaslState => return Err(without_sasl(&node)),
             code => return Err(ClientError::rejected(code, format!("SaslHandshake with {node}"))),
         }
-        let mut next = Some(self.sasl.begin().await.map_err(failed)?);
+        let (host, _) = super::split_address(&node).unwrap_or_default();
+        let mut next = Some(self.sasl.begin(&host).await.map_err(failed)?);
         while let Some((conversation, message)) = next {
             let request = SaslAuthenticateRequest { auth_bytes: message.into() };
             let sent_at = route.now();

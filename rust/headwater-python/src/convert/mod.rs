@@ -6,6 +6,7 @@ pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod duration;
 pub(crate) mod json;
+pub(crate) mod kerberos;
 pub(crate) mod offset_spec;
 pub(crate) mod serializer;
 pub(crate) mod tokens;

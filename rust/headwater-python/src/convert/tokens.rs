@@ -79,8 +79,11 @@ fn known(
     callback
 }
 
-/// Raises a `MissingLibraryError` if the settings select a cloud whose libraries are missing.
+/// Raises a `MissingLibraryError` if the settings select a login whose libraries are missing.
 pub(crate) fn require_libraries(py: Python<'_>, settings: &SecuritySettings) -> PyResult<()> {
+    if settings.has_kerberos() {
+        provided::module(py, "kerberos")?.call_method0("require_library")?;
+    }
     match settings.cloud() {
         Some(cloud) => provided::module(py, "logins")?.call_method1("require_libraries", (cloud,)).map(drop),
         None => Ok(()),
@@ -125,7 +128,7 @@ fn attached(
     TokenCallback::new(name, move || in_python(&call))
 }
 
-fn in_python<T>(work: impl FnOnce(Python<'_>) -> PyResult<T>) -> Result<T, Explanation> {
+pub(super) fn in_python<T>(work: impl FnOnce(Python<'_>) -> PyResult<T>) -> Result<T, Explanation> {
     let outcome = Python::try_attach(|py| {
         work(py).map_err(|error| of_own_error(error.value(py)).unwrap_or_else(|_| error.to_string().into()))
     });
@@ -133,7 +136,7 @@ fn in_python<T>(work: impl FnOnce(Python<'_>) -> PyResult<T>) -> Result<T, Expla
 }
 
 /// Fails unless `error` is a `HeadwaterError`.
-fn of_own_error(error: &Bound<'_, PyAny>) -> PyResult<Explanation> {
+pub(super) fn of_own_error(error: &Bound<'_, PyAny>) -> PyResult<Explanation> {
     Ok(Explanation::new(error.getattr("message")?.extract()?, error.getattr("hint")?.extract()?))
 }
 

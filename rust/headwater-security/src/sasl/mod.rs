@@ -1,7 +1,8 @@
-//! The client's side of SASL: PLAIN (RFC 4616), SCRAM and OAUTHBEARER.
+//! The client's side of SASL: PLAIN (RFC 4616), SCRAM, OAUTHBEARER and GSSAPI.
 
 pub(crate) mod endpoint;
 pub(crate) mod jaas;
+pub(crate) mod kerberos;
 pub(crate) mod oauth;
 pub(crate) mod scram;
 pub(crate) mod source;
@@ -13,11 +14,13 @@ use base64::prelude::BASE64_STANDARD;
 use headwater_env::Env;
 use headwater_error::{Explain, Explanation};
 use headwater_macros::boxed;
+use kerberos::{Kerberos, KerberosExchange};
 use oauth::{Issued, Tokens};
 use source::Recipient;
 
-use crate::settings::{LOGIN, SecuritySettings, SettingsError, Unread};
+use crate::settings::{KERBEROS_MODULE, LOGIN, SecuritySettings, SettingsError, Unread};
 
+/// The mechanisms of listeners.
 pub(crate) const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
 
 /// Why a login cannot continue. The message has the cause and the remedy.
@@ -26,7 +29,7 @@ pub enum LoginError {
     /// Report it: another attempt would fail too.
     #[error("{0}")]
     Failed(Explanation),
-    /// Retry: there is no valid token at the moment.
+    /// Retry: there is no valid token or ticket at the moment.
     #[error("{0}")]
     Unavailable(Explanation),
 }
@@ -42,14 +45,15 @@ pub struct Sasl {
 enum Credentials {
     Password { username: String, password: String, scram: Option<scram::ScramMechanism> },
     Tokens(Box<Tokens>),
+    Kerberos(Kerberos),
 }
 
 impl Sasl {
     pub(crate) fn read(env: &Env, settings: &mut Unread, host: &str) -> Result<Self, SettingsError> {
-        let mechanism = settings.one_of("sasl.mechanism", &MECHANISMS)?.ok_or_else(|| {
+        let choices = [&MECHANISMS[..], &["GSSAPI"]].concat();
+        let mechanism = settings.one_of("sasl.mechanism", &choices)?.ok_or_else(|| {
             SettingsError(
-                "SASL needs `sasl.mechanism`"
-                    .with_hint(&format!("set it to one of {}", MECHANISMS.join(", "))),
+                "SASL needs `sasl.mechanism`".with_hint(&format!("set it to one of {}", choices.join(", "))),
             )
         })?;
         if mechanism != "OAUTHBEARER" && settings.take(LOGIN).is_some() {
@@ -61,6 +65,7 @@ impl Sasl {
         let brokers = Recipient { host, ..Recipient::default() };
         let credentials = match mechanism {
             "OAUTHBEARER" => Credentials::Tokens(Box::new(Tokens::read(env, settings, &brokers)?)),
+            "GSSAPI" => Credentials::Kerberos(Kerberos::read(settings)?),
             "SCRAM-SHA-256" => read_password(settings, Some(scram::ScramMechanism::Sha256))?,
             "SCRAM-SHA-512" => read_password(settings, Some(scram::ScramMechanism::Sha512))?,
             _ => read_password(settings, None)?,
@@ -78,6 +83,9 @@ impl Sasl {
         match *self.credentials {
             Credentials::Password { .. } => "check the user name, the password and `sasl.mechanism`",
             Credentials::Tokens(_) => "check the issuer, audience, scope and expiry of the token",
+            Credentials::Kerberos(_) => {
+                "check that the broker runs as `sasl.kerberos.service.name`, and that its clock agrees with this machine's"
+            }
         }
     }
 
@@ -88,17 +96,17 @@ impl Sasl {
     #[boxed]
     pub async fn prepare(&self) -> Result<(), LoginError> {
         match &*self.credentials {
-            Credentials::Password { .. } => Ok(()),
+            Credentials::Password { .. } | Credentials::Kerberos(_) => Ok(()),
             Credentials::Tokens(tokens) => tokens.get().await.map(drop),
         }
     }
 
-    /// Starts a login, and returns it with the first message for the server. May wait for a new token.
+    /// Starts a login at `host`, and returns it with the first message. May wait for a new token or ticket.
     ///
     /// # Errors
-    /// If there is no valid token.
+    /// If there is no valid one.
     #[boxed]
-    pub async fn begin(&self) -> Result<(Conversation, Vec<u8>), LoginError> {
+    pub async fn begin(&self, host: &str) -> Result<(Conversation, Vec<u8>), LoginError> {
         let (state, message) = match &*self.credentials {
             Credentials::Password { username, password, scram: None } => {
                 (State::Plain, format!("\0{username}\0{password}").into_bytes())
@@ -114,6 +122,10 @@ impl Sasl {
                 let token = tokens.get().await?;
                 let message = token.first_message();
                 (State::TokenSent(token), message)
+            }
+            Credentials::Kerberos(kerberos) => {
+                let (rest, message) = kerberos.begin(&self.env, host).await?;
+                (State::Kerberos(rest), message)
             }
         };
         Ok((Conversation { env: self.env.clone(), state }, message))
@@ -140,6 +152,7 @@ pub(crate) fn read_jaas(settings: &mut Unread, mechanism: &str) -> Result<(), Se
     // Java accepts either password module for either mechanism. The package differs in shaded clients.
     let expected: &[&str] = match mechanism {
         "OAUTHBEARER" => &["OAuthBearerLoginModule", "IAMLoginModule"],
+        "GSSAPI" => &[KERBEROS_MODULE],
         _ => &["PlainLoginModule", "ScramLoginModule"],
     };
     if !expected.contains(&module.class.rsplit('.').next().unwrap_or_default()) {
@@ -194,13 +207,15 @@ enum State {
     ScramProved(Box<scram::Proved>),
     TokenSent(Issued),
     TokenRejected(Issued, String),
+    /// `None` after the last message.
+    Kerberos(Option<KerberosExchange>),
 }
 
 impl Conversation {
     /// Returns whether the client sends no further message, whatever the server answers. A token is never known to be
     /// the last message, because the client must acknowledge its rejection.
     pub fn has_sent_last_message(&self) -> bool {
-        matches!(self.state, State::Plain | State::ScramProved(_))
+        matches!(self.state, State::Plain | State::ScramProved(_) | State::Kerberos(None))
     }
 
     /// Returns the error for a login that the server has rejected. It is retriable if a newer token may succeed.
@@ -218,7 +233,12 @@ impl Conversation {
     #[boxed]
     pub async fn respond(self, answer: &[u8]) -> Result<Option<(Self, Vec<u8>)>, LoginError> {
         let (state, message) = match self.state {
-            State::Plain => return Ok(None),
+            State::Plain | State::Kerberos(None) => return Ok(None),
+            State::Kerberos(Some(exchange)) => {
+                let answer = answer.to_vec();
+                let (rest, message) = self.env.blocking(move || kerberos::step(exchange, &answer)).await?;
+                (State::Kerberos(rest), message)
+            }
             State::ScramStarted(started) => {
                 let challenge = answer.to_vec();
                 let proving = self.env.blocking(move || started.prove(&challenge));
