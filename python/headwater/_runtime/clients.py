@@ -12,6 +12,7 @@ from typing import Any
 
 from headwater._clients.types import ClusterLike
 from headwater._headwater import Admin, Consumer, Producer, connection_settings
+from headwater._runtime.hosted import EVENT_HUBS_REQUEST_BYTES_MAX, is_event_hubs
 from headwater.errors import ConfigError
 
 _PRODUCER_TUNING = ("batch_size", "compression_type", "linger_ms")
@@ -49,7 +50,15 @@ class Clients:
         settings = self._connection_only()
         # Only admin clients and consumers have this timeout.
         settings.pop("default_api_timeout_ms", None)
+        if is_event_hubs(self.cluster):
+            # It only has gzip, and not in every tier.
+            own["compression_type"] = "none"
+            own["max_request_size"] = self.request_bytes(own.get("max_request_size", EVENT_HUBS_REQUEST_BYTES_MAX))
         return Producer(self.cluster, **settings | own | self._of_producers)
+
+    def request_bytes(self, wanted: int) -> int:
+        """Returns the `max_request_size` of a producer that asks for `wanted`."""
+        return min(wanted, EVENT_HUBS_REQUEST_BYTES_MAX) if is_event_hubs(self.cluster) else wanted
 
     def consumer(self, **own: Any) -> Consumer:
         """Returns a consumer of committed records."""

@@ -6,21 +6,15 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any, TypeVar
 
 from headwater._headwater import Admin, Consumer
+from headwater._runtime.hosted import DAY_MS, REJECTED_SETTINGS, topic_configs
 from headwater.errors import BrokerError
 
-_DAY_MS = 86_400_000
 # The settings of a topic that holds a table. Every change stays for Kafka's usual 7 days, and the last one of each row
 # stays for good. Tombstones stay for 10 years, because a reader that has missed one would keep the deleted row.
 TABLE_CONFIG: Mapping[str, Any] = {
     "cleanup.policy": "compact",
-    "min.compaction.lag.ms": 7 * _DAY_MS,
-    "delete.retention.ms": 3650 * _DAY_MS,
-}
-# What the smallest clusters of Confluent Cloud allow.
-_HOSTED_LIMITS: Mapping[str, tuple[Callable[[int, int], int], int]] = {
-    "segment.bytes": (max, 50 << 20),
-    "delete.retention.ms": (min, 701 * _DAY_MS),
-    "max.message.bytes": (min, 8 << 20),
+    "min.compaction.lag.ms": 7 * DAY_MS,
+    "delete.retention.ms": 3650 * DAY_MS,
 }
 _POLL_SECONDS = 0.02
 Batch = TypeVar("Batch")
@@ -39,24 +33,19 @@ def ensure_topic(
 
     Our `config` yields to the limits of a hosted cluster. The settings that the user has `chosen` never change.
     """
-
-    def create(ours: Mapping[str, Any]) -> None:
+    if topic in admin.list_topics(internal=True):
+        return
+    attempts = list(topic_configs(config or {}))
+    for ours in attempts:
         settings = {**ours, **(chosen or {})}
         try:
             admin.create_topic(topic, partitions=partitions, replication_factor=replicas, topic_config=settings)
         except BrokerError as error:
-            if error.code == "POLICY_VIOLATION" and (limited := _within_hosted_limits(ours)) != ours:
-                create(limited)
-            elif error.code != "TOPIC_ALREADY_EXISTS":
+            if error.code in REJECTED_SETTINGS and ours is not attempts[-1]:
+                continue
+            if error.code != "TOPIC_ALREADY_EXISTS":
                 raise
-
-    if topic not in admin.list_topics(internal=True):
-        create(config or {})
-
-
-def _within_hosted_limits(config: Mapping[str, Any]) -> dict[str, Any]:
-    limited = {name: bound(config[name], limit) for name, (bound, limit) in _HOSTED_LIMITS.items() if name in config}
-    return {**config, **limited}
+        return
 
 
 def read_to_end(admin: Admin, consumer: Consumer, poll: Callable[..., Batch]) -> Iterator[tuple[Batch, dict[int, int]]]:

@@ -16,6 +16,7 @@ from typing import Any
 from headwater._clients.types import ClusterLike
 from headwater._headwater import Producer, Record
 from headwater._runtime.clients import Clients
+from headwater._runtime.hosted import is_event_hubs
 from headwater._runtime.topics import ensure_topic, read_to_end
 from headwater._runtime.waits import sleep, waiting
 from headwater.connect._json import dumps
@@ -85,8 +86,14 @@ class Cluster:
         config: Mapping[str, Any] = _COMPACTED,
         chosen: Mapping[str, Any] | None = None,
     ) -> None:
-        with waiting(CLUSTER):
-            ensure_topic(self.admin, topic, partitions, config, chosen=chosen)
+        try:
+            with waiting(CLUSTER):
+                ensure_topic(self.admin, topic, partitions, config, chosen=chosen)
+        except BrokerError as error:
+            if error.retriable or not topic.startswith("_") or not is_event_hubs(self.clients.cluster):
+                raise
+            hint = "the name of an event hub must start with a letter or a digit; run the pipeline on another cluster"
+            raise error.reworded(hint=hint) from None
 
     def topics(self) -> list[str]:
         with waiting(CLUSTER):

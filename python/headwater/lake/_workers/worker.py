@@ -51,7 +51,7 @@ class _DeadLetters:
 
     def send(self, records: list[BadRecord]) -> None:
         topic = self._topic
-        limit = DEAD_LETTER_BYTES_MAX
+        limit = self._clients.request_bytes(DEAD_LETTER_BYTES_MAX)
         with waiting(f"the topic `{topic}`"), self._sending, sending_dead_letters():
             if self._producer is None:
                 with self._clients.admin() as admin:

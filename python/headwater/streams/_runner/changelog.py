@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
 
@@ -17,6 +18,7 @@ import polars as pl
 from headwater._headwater import Admin
 from headwater._runtime.topics import read_to_end
 from headwater._runtime.waits import Obstacle
+from headwater.errors import AuthorizationError
 from headwater.streams._errors import RESET_HINT, StateError
 from headwater.streams._operators.rows import storable
 from headwater.streams._operators.store import BUCKET, ID
@@ -84,9 +86,14 @@ class Restoration:
 
     def may_lack_rows(self) -> bool:
         """Returns whether a running job has replaced rows so long ago that compaction may have removed them unread."""
-        if time.monotonic() - self._started_at < SNAPSHOT_MS / 1000:
+        if offsets(self._admin, self._topic, list(self._ends)) == self._ends:
             return False
-        return offsets(self._admin, self._topic, list(self._ends)) != self._ends
+        safe_ms = SNAPSHOT_MS
+        with suppress(AuthorizationError):
+            # A hosted cluster may have rejected our value.
+            lag = self._admin.describe_topic_config(self._topic).get("min.compaction.lag.ms")
+            safe_ms = min(safe_ms, int(lag.value or 0) if lag else 0)
+        return time.monotonic() - self._started_at >= safe_ms / 1000
 
     def close(self) -> None:
         self._consumer.close()

@@ -109,6 +109,9 @@ class Instance(Worker):
         self._rejections += 1
         if isinstance(error, errors.AuthorizationError) or self._rejections >= _REJECTIONS_MAX:
             return False
+        if getattr(error, "code", None) in ("INVALID_REQUEST", "UNSUPPORTED_VERSION"):
+            # The cluster lacks a feature, as the standard tier of Event Hubs lacks transactions.
+            return False
         if isinstance(error, errors.OffsetError):
             # The next session checks the offsets, and reports which records are missing.
             return not error.fatal

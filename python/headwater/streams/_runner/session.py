@@ -54,6 +54,7 @@ class Session:
         self.tasks: dict[int, Task] = {}
         self._restoration: Restoration | None = None
         self._is_assigned = False
+        self._can_purge = True
         # Tasks that need a step even without records.
         self._due: set[int] = set()
         # When a partition last had a record, and since when its newest known event time is unchanged.
@@ -194,8 +195,18 @@ class Session:
         for node in self._plan.repartitions:
             for partition, task in self.tasks.items():
                 before[node.topic, partition] = task.checkpoint.offsets[node.name]
-        if before:
+        if not before or not self._can_purge:
+            return
+        try:
             self._admin.delete_records(before)
+        except HeadwaterError as error:
+            # Event Hubs has no such call.
+            if error.code not in ("UNSUPPORTED_VERSION", "POLICY_VIOLATION"):
+                raise
+            self._can_purge = False
+            topics = ", ".join(f"`{node.topic}`" for node in self._plan.repartitions)
+            message = "job %s: the cluster cannot delete processed records; to free their space, set a retention on %s"
+            log.warning(message, self._settings.name, topics)
 
     def _load_tables(self) -> Iterator[Obstacle]:
         for table in self._tables:
