@@ -40,6 +40,16 @@ def test_a_generated_column_in_the_replica_identity_is_refused(pipeline, pg, tab
         pg("update t set id = 3")
 
 
+def test_a_table_is_no_longer_published_after_its_identity_gets_a_generated_column(pipeline, pg):
+    pg("create table t (id int primary key); alter table t replica identity full; insert into t values (1)")
+    source = PostgresSource(url=pg.url, tables=["t"])
+    pipeline.run(source)
+    pg(f"alter table t add {TWICE} virtual")
+    with pytest.raises(PipelineError, match="generated column `twice`.*removed from the publication"):
+        pipeline.run(source)
+    assert pg("update t set id = 2 returning twice") == [(4,)]
+
+
 def test_a_generated_column_outside_of_the_key_is_accepted(pipeline, pg):
     pg(f"create table t (id int primary key, {TWICE} stored); insert into t values (1)")
     source = PostgresSource(url=pg.url, tables=["t"], schemas=False)

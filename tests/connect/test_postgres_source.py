@@ -282,8 +282,8 @@ def test_the_database_can_shut_down_and_come_back(pipeline):
 
 
 def test_a_partition_without_a_replica_identity_is_not_published(pipeline, pg):
-    pg("create table t (id int) partition by list (id); create table part partition of t default")
-    pg("alter table t replica identity full")
+    pg("create table t (id int primary key) partition by list (id); create table part partition of t default")
+    pg("alter table part replica identity nothing")
     source = PostgresSource(url=pg.url, tables=["t"])
     assert "`public.part` has no replica identity" in pipeline.check(source)
     pg("alter table part replica identity full")

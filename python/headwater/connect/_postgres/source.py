@@ -33,6 +33,7 @@ from headwater.connect._connector import (
     Source,
 )
 from headwater.connect._postgres.change_events import Events, Options, topic_name, transaction_at
+from headwater.connect._postgres.identity import check_identity, withdraw_if_harmful
 from headwater.connect._postgres.layout import breaking_changes, other_changes, read_layout, undone_changes
 from headwater.connect._postgres.pgoutput import Column, Relation, Values
 from headwater.connect._postgres.replication import Stream
@@ -120,6 +121,7 @@ class PostgresSource(DatabaseConnector, Source):
             raise ConfigError(
                 "`wal_level` is not `logical`", hint="`ALTER SYSTEM SET wal_level = logical`, and restart"
             )
+        _check_commits_never_wait(database)
         if not self.tables or len({topic_name("", table) for table in self._tables}) < len(self._tables):
             raise ConfigError("`tables` must name at least one table, and no two that get the same topic")
         for table in self._tables:
@@ -196,6 +198,9 @@ class PostgresSource(DatabaseConnector, Source):
             if time.monotonic() >= compare_at:
                 described.update(self._oids.values())
                 compare_at = time.monotonic() + _VERIFY_SECONDS
+            if not self.publication:
+                for oid in described.intersection(self._oids.values()):
+                    withdraw_if_harmful(database, slot, oid)
             if layouts := self._compare_layouts(database, context, described):
                 yield Batch(position=layouts)
             described.clear()
@@ -349,39 +354,16 @@ def _oid(database: Postgres, table: str) -> int:
 
 def _check_table(database: Postgres, table: str, *, is_ours: bool) -> None:
     """`is_ours` says whether the pipeline creates the publication."""
-    oid = _oid(database, table)
-    # Partitions do not inherit the replica identity.
-    sql = f"""select nspname || '.' || relname, relreplident from pg_class c, pg_namespace n where n.oid = relnamespace
-        and c.oid in (select {MARK}::oid union select relid from pg_partition_tree({MARK}::oid) where isleaf)"""
-    for each, identity in database.execute(sql, oid, oid):
-        columns = _identity_columns(database, each, identity)
-        if is_ours:
-            _check_none_is_generated(database, each, columns)
+    check_identity(database, table, _oid(database, table), is_ours=is_ours)
     database.execute(f"select * from {quote_table(table)} limit 0")
 
 
-def _identity_columns(database: Postgres, table: str, identity: str) -> list[str]:
-    if identity == "f":
-        return list(database.columns(table))
-    columns = database.index_columns(table, "indisprimary and indimmediate" if identity == "d" else "indisreplident")
-    if not columns:
+def _check_commits_never_wait(database: Postgres) -> None:
+    """PostgreSQL takes any connection for replication as a standby, and `*` makes each of them synchronous."""
+    if "*" in database.value("show synchronous_standby_names"):
         raise ConfigError(
-            f"`{table}` has no replica identity, so PostgreSQL would reject its updates once it is published",
-            hint=f"add a primary key, or run `ALTER TABLE {quote_table(table)} REPLICA IDENTITY FULL`",
-        )
-    return columns
-
-
-def _check_none_is_generated(database: Postgres, table: str, identity_columns: list[str]) -> None:
-    """PostgreSQL 18 and later require that a publication has all columns of the replica identity."""
-    sql = f"""select attname from pg_attribute where attrelid = to_regclass({MARK}) and attname = any({MARK})
-        and attgenerated <> '' and current_setting('server_version_num')::int >= 180000"""
-    if column := database.value(sql, quote_table(table), identity_columns):
-        raise ConfigError(
-            f"the replica identity of `{table}` has the generated column `{column}`, so PostgreSQL would reject its "
-            "updates once it is published",
-            hint=f"give it a primary key of other columns, and run `ALTER TABLE {quote_table(table)} "
-            "REPLICA IDENTITY DEFAULT`",
+            "`synchronous_standby_names` has `*`, so the application's commits could wait for this pipeline",
+            hint="list the standbys by their names",
         )
 
 
