@@ -289,26 +289,39 @@ pub(crate) async fn commit(
     client.retrying_group(group, timeout, &operation, attempt).await
 }
 
+/// What a read of committed offsets does if an open transaction has newer ones (KIP-447).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pending {
+    /// Waits for its end. A consumer that started at the older offsets would process records twice.
+    Await,
+    /// Returns the older offsets. The transaction of a dead producer stays open until its timeout.
+    Ignore,
+}
+
 /// Returns the committed offsets of a group, for these partitions or (`None`) for all. Partitions without one are
 /// absent.
 pub(crate) async fn committed(
     client: &Client,
     group: &str,
     partitions: Option<&BTreeSet<TopicPartition>>,
+    pending: Pending,
     timeout: Duration,
 ) -> Result<BTreeMap<TopicPartition, OffsetAndMetadata>, ClientError> {
     let operation = || format!("reading committed offsets of group {group}");
-    client.retrying_group(group, timeout, &operation, || committed_once(client, group, partitions)).await
+    client
+        .retrying_group(group, timeout, &operation, || committed_once(client, group, partitions, pending))
+        .await
 }
 
 async fn committed_once(
     client: &Client,
     group: &str,
     partitions: Option<&BTreeSet<TopicPartition>>,
+    pending: Pending,
 ) -> Result<BTreeMap<TopicPartition, OffsetAndMetadata>, ClientError> {
     let to = Destination::Group(group.to_owned());
     let timeout = client.config().request_timeout();
-    let build = |version: i16| offset_fetch_request(group, partitions, version);
+    let build = |version: i16| offset_fetch_request(group, partitions, pending, version);
     let reply = client.call(&to, Lane::General, FETCH_VERSION_MAX, timeout, build).await?;
     let mut found = BTreeMap::new();
     let mut take =
@@ -348,13 +361,15 @@ async fn committed_once(
 fn offset_fetch_request(
     group: &str,
     partitions: Option<&BTreeSet<TopicPartition>>,
+    pending: Pending,
     version: i16,
 ) -> OffsetFetchRequest {
     let mut by_topic: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for partition in partitions.into_iter().flatten() {
         by_topic.entry(&partition.topic).or_default().push(partition.partition);
     }
-    let mut request = OffsetFetchRequest { require_stable: version >= 7, ..Default::default() };
+    let require_stable = pending == Pending::Await && version >= 7;
+    let mut request = OffsetFetchRequest { require_stable, ..Default::default() };
     if version >= 8 {
         let topic = |(name, partition_indexes): (&str, Vec<i32>)| OffsetFetchRequestTopics {
             name: name.into(),

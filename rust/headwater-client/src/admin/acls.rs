@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use futures_util::future::try_join_all;
 use headwater_macros::boxed;
 use headwater_protocol::Str;
 use headwater_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
@@ -11,6 +12,7 @@ use headwater_protocol::messages::delete_acls::{
 };
 use headwater_protocol::messages::describe_acls::DescribeAclsRequest;
 
+use super::repeats::Attempts;
 use super::{Admin, ItemResults, fail_if_controller_moved};
 use crate::client::Destination;
 use crate::error::ClientError;
@@ -225,27 +227,30 @@ impl Admin {
     #[boxed]
     pub async fn describe_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
         let operation = || "listing ACLs".to_owned();
-        let attempt = || async {
-            let filter = filter.to_wire();
-            let request = DescribeAclsRequest {
-                resource_type_filter: filter.resource_type_filter,
-                resource_name_filter: filter.resource_name_filter,
-                pattern_type_filter: filter.pattern_type_filter,
-                principal_filter: filter.principal_filter,
-                host_filter: filter.host_filter,
-                operation: filter.operation,
-                permission_type: filter.permission_type,
-            };
-            let answer = self.client.send(&Destination::Any, request).await?;
-            ClientError::check_with(answer.error_code, answer.error_message.as_deref(), operation)?;
-            let mut acls = Vec::new();
-            for resource in &answer.resources {
-                acls.extend(resource.acls.iter().map(|entry| read_acl!(resource, entry)));
-            }
-            acls.sort();
-            Ok(acls)
+        self.client.retrying(self.limit(), &operation, || self.acls_at(&Destination::Any, filter)).await
+    }
+
+    async fn acls_at(&self, to: &Destination, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
+        let filter = filter.to_wire();
+        let request = DescribeAclsRequest {
+            resource_type_filter: filter.resource_type_filter,
+            resource_name_filter: filter.resource_name_filter,
+            pattern_type_filter: filter.pattern_type_filter,
+            principal_filter: filter.principal_filter,
+            host_filter: filter.host_filter,
+            operation: filter.operation,
+            permission_type: filter.permission_type,
         };
-        self.client.retrying(self.limit(), &operation, attempt).await
+        let answer = self.client.send(to, request).await?;
+        ClientError::check_with(answer.error_code, answer.error_message.as_deref(), || {
+            "listing ACLs".to_owned()
+        })?;
+        let mut acls = Vec::new();
+        for resource in &answer.resources {
+            acls.extend(resource.acls.iter().map(|entry| read_acl!(resource, entry)));
+        }
+        acls.sort();
+        Ok(acls)
     }
 
     /// Deletes the ACLs that match any of `filters`. Returns them for each filter, in the order of the filters.
@@ -255,7 +260,9 @@ impl Admin {
         filters: &[AclFilter],
     ) -> Result<Vec<Result<Vec<Acl>, ClientError>>, ClientError> {
         let operation = || "deleting ACLs".to_owned();
-        let attempt = || async {
+        let look =
+            || try_join_all(filters.iter().map(|filter| self.acls_at(&Destination::Controller, filter)));
+        let delete = || async {
             let request = DeleteAclsRequest { filters: filters.iter().map(AclFilter::to_wire).collect() };
             let answer = self.client.send(&Destination::Controller, request).await?;
             check_count("DeleteAcls", answer.filter_results.len(), filters.len())?;
@@ -263,7 +270,18 @@ impl Admin {
             fail_if_controller_moved(&outcomes)?;
             Ok(outcomes)
         };
-        self.client.retrying(self.limit(), &operation, attempt).await
+        let attempts = Attempts::new();
+        let attempt = || attempts.run(look(), delete());
+        let mut outcomes = self.client.retrying(self.limit(), &operation, attempt).await?;
+        // The last attempt does not report what an earlier one has deleted.
+        for (outcome, matched) in outcomes.iter_mut().zip(attempts.before(Vec::clone).unwrap_or_default()) {
+            if let Ok(acls) = outcome {
+                acls.extend(matched);
+                acls.sort();
+                acls.dedup();
+            }
+        }
+        Ok(outcomes)
     }
 }
 

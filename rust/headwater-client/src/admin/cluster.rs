@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use headwater_macros::boxed;
-use headwater_protocol::Str;
 use headwater_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use headwater_protocol::messages::metadata::MetadataResponse;
 use headwater_protocol::messages::unregister_broker::UnregisterBrokerRequest;
+use headwater_protocol::{ErrorCode, Str};
 
+use super::repeats::Attempts;
 use super::{Admin, ClusterDescription};
 use crate::client::Destination;
 use crate::error::ClientError;
@@ -33,13 +34,21 @@ impl Admin {
     #[boxed]
     pub async fn unregister_broker(&self, node_id: i32) -> Result<(), ClientError> {
         let operation = || format!("removing broker {node_id}");
-        let attempt = || async {
+        let unregister = || async {
             let request = UnregisterBrokerRequest { broker_id: node_id };
             let answer = self.client.send(&Destination::Controller, request).await?;
             let message = answer.error_message.as_deref();
             ClientError::check_with(answer.error_code, message, || format!("broker {node_id}"))
         };
-        self.client.retrying(self.limit(), &operation, attempt).await
+        let attempts = Attempts::new();
+        let attempt = || attempts.run(self.describe_once(true), unregister());
+        let outcome = self.client.retrying(self.limit(), &operation, attempt).await;
+        let was_registered = |before: &ClusterDescription| before.nodes.iter().any(|node| node.id == node_id);
+        if attempts.explain(&outcome, ErrorCode::BrokerIdNotRegistered, was_registered) {
+            Ok(())
+        } else {
+            outcome
+        }
     }
 
     async fn describe(&self, with_fenced: bool) -> Result<ClusterDescription, ClientError> {

@@ -14,11 +14,12 @@ use headwater_protocol::{ErrorCode, Str};
 use headwater_record::TopicPartition;
 
 use super::group_types::check;
+use super::repeats::Attempts;
 use super::{Admin, GroupDescription, GroupListing, ItemResults, MemberName};
 use crate::client::Destination;
 use crate::error::ClientError;
 use crate::metadata::Scope;
-use crate::offsets::{self, Commit, Committer, OffsetAndMetadata};
+use crate::offsets::{self, Commit, Committer, OffsetAndMetadata, Pending};
 
 impl Admin {
     /// Returns the groups of all brokers, sorted by id.
@@ -73,17 +74,28 @@ impl Admin {
     pub async fn delete_groups(&self, groups: &[&str]) -> Result<ItemResults<String, ()>, ClientError> {
         let calls = groups.iter().map(|group| async move {
             let operation = || format!("deleting group {group}");
-            let attempt = || async {
-                let request = DeleteGroupsRequest { groups_names: vec![Str::from(*group)] };
-                let answer = self.client.send(&Destination::Group((*group).to_owned()), request).await?;
-                for result in &answer.results {
-                    check(group, result.error_code, result.error_message.as_deref())?;
-                }
-                Ok(())
-            };
-            ((*group).to_owned(), self.client.retrying_group(group, self.limit(), &operation, attempt).await)
+            let attempts = Attempts::new();
+            let attempt = || attempts.run(self.has_group(group), self.delete_group_once(group));
+            let outcome = self.client.retrying_group(group, self.limit(), &operation, attempt).await;
+            let is_deleted = attempts.explain(&outcome, ErrorCode::GroupIdNotFound, |existed| *existed);
+            ((*group).to_owned(), if is_deleted { Ok(()) } else { outcome })
         });
         Ok(join_all(calls).await.into_iter().collect())
+    }
+
+    async fn delete_group_once(&self, group: &str) -> Result<(), ClientError> {
+        let request = DeleteGroupsRequest { groups_names: vec![Str::from(group)] };
+        let answer = self.client.send(&Destination::Group(group.to_owned()), request).await?;
+        for result in &answer.results {
+            check(group, result.error_code, result.error_message.as_deref())?;
+        }
+        Ok(())
+    }
+
+    /// Makes one attempt. Fails with GROUP_ID_NOT_FOUND or returns false for a missing group, depending on the broker.
+    #[boxed]
+    async fn has_group(&self, group: &str) -> Result<bool, ClientError> {
+        Ok(self.describe_group(group).await?.state != "Dead")
     }
 
     /// Removes members from a group; the others take over their partitions immediately. Needs brokers of version 2.3 or
@@ -96,8 +108,22 @@ impl Admin {
         reason: &str,
     ) -> Result<ItemResults<MemberName, ()>, ClientError> {
         let operation = || format!("removing members of group {group}");
-        let attempt = || self.remove_members_once(group, members, reason);
-        self.client.retrying_group(group, self.limit(), &operation, attempt).await
+        let attempts = Attempts::new();
+        let attempt =
+            || attempts.run(self.describe_group(group), self.remove_members_once(group, members, reason));
+        let mut outcomes = self.client.retrying_group(group, self.limit(), &operation, attempt).await?;
+        for (name, outcome) in &mut outcomes {
+            let was_member = |before: &GroupDescription| {
+                before.members.iter().any(|member| match name {
+                    MemberName::Id(id) => member.member_id == *id,
+                    MemberName::Instance(id) => member.group_instance_id.as_ref() == Some(id),
+                })
+            };
+            if attempts.explain(outcome, ErrorCode::UnknownMemberId, was_member) {
+                *outcome = Ok(());
+            }
+        }
+        Ok(outcomes)
     }
 
     async fn remove_members_once(
@@ -141,16 +167,35 @@ impl Admin {
     }
 
     /// Returns the committed offsets of a group, for `partitions` or for all. `None` means that nothing is committed.
-    /// For a share group, these are its start offsets.
+    /// For a share group, these are its start offsets. Those of an open transaction do not count yet.
     #[boxed]
     pub async fn list_group_offsets(
         &self,
         group: &str,
         partitions: Option<&[TopicPartition]>,
     ) -> Result<BTreeMap<TopicPartition, Option<OffsetAndMetadata>>, ClientError> {
+        self.group_offsets(group, partitions, Pending::Ignore).await
+    }
+
+    /// Returns all committed offsets of a group once no transaction is about to change them. Fails with
+    /// UNSTABLE_OFFSET_COMMIT if one stays open until the timeout.
+    #[boxed]
+    pub async fn stable_group_offsets(
+        &self,
+        group: &str,
+    ) -> Result<BTreeMap<TopicPartition, Option<OffsetAndMetadata>>, ClientError> {
+        self.group_offsets(group, None, Pending::Await).await
+    }
+
+    async fn group_offsets(
+        &self,
+        group: &str,
+        partitions: Option<&[TopicPartition]>,
+        pending: Pending,
+    ) -> Result<BTreeMap<TopicPartition, Option<OffsetAndMetadata>>, ClientError> {
         let requested: Option<BTreeSet<TopicPartition>> =
             partitions.map(|list| list.iter().cloned().collect());
-        let mut found = self.committed(group, requested.as_ref()).await?;
+        let mut found = self.committed(group, requested.as_ref(), pending).await?;
         if found.is_empty() {
             for (name, offset) in self.share_offsets(group).await? {
                 if let Some(start) = offset.start
@@ -171,8 +216,9 @@ impl Admin {
         &self,
         group: &str,
         partitions: Option<&BTreeSet<TopicPartition>>,
+        pending: Pending,
     ) -> Result<BTreeMap<TopicPartition, OffsetAndMetadata>, ClientError> {
-        match offsets::committed(&self.client, group, partitions, self.limit()).await {
+        match offsets::committed(&self.client, group, partitions, pending, self.limit()).await {
             Err(error) if error.is(ErrorCode::GroupIdNotFound) => Ok(BTreeMap::new()),
             outcome => outcome,
         }
@@ -207,14 +253,21 @@ impl Admin {
         partitions: &[TopicPartition],
     ) -> Result<ItemResults<TopicPartition, ()>, ClientError> {
         let operation = || format!("deleting offsets of group {group}");
-        let attempt = || async {
+        let delete = || async {
             let outcome = self.delete_offsets_once(group, partitions).await;
             if is_refused(&outcome) && self.is_share_group(group).await? {
                 return self.delete_share_offsets_once(group, partitions).await;
             }
             outcome
         };
-        self.client.retrying_group(group, self.limit(), &operation, attempt).await
+        let attempts = Attempts::new();
+        let attempt = || attempts.run(self.has_group(group), delete());
+        let outcome = self.client.retrying_group(group, self.limit(), &operation, attempt).await;
+        // A group can disappear with its last offset.
+        if attempts.explain(&outcome, ErrorCode::GroupIdNotFound, |existed| *existed) {
+            return Ok(partitions.iter().map(|partition| (partition.clone(), Ok(()))).collect());
+        }
+        outcome
     }
 
     async fn delete_offsets_once(

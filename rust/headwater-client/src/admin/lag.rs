@@ -18,6 +18,7 @@ use headwater_record::TopicPartition;
 use serde::Serialize;
 
 use super::{Admin, GroupDescription, GroupType};
+use crate::offsets::Pending;
 use crate::{ClientError, ClusterMetadata};
 
 /// A group and its position in each partition.
@@ -196,7 +197,8 @@ impl Admin {
     #[boxed]
     pub async fn group_positions(&self, id: String) -> Result<GroupLag, ClientError> {
         let ids = [id.as_str()];
-        let (described, committed) = tokio::try_join!(self.describe_groups(&ids), self.committed(&id, None))?;
+        let (described, committed) =
+            tokio::try_join!(self.describe_groups(&ids), self.committed(&id, None, Pending::Ignore))?;
         let description = match described.into_values().next().transpose() {
             Err(error) if error.is(ErrorCode::GroupIdNotFound) => None,
             Err(error) if error.is(ErrorCode::TopicAuthorizationFailed) && !committed.is_empty() => None,

@@ -1,7 +1,8 @@
 //! Administers topics, configurations, groups, offsets, users, ACLs, quotas and features.
 //!
 //! One method per operation. Each retries retriable errors within `default.api.timeout.ms`. A call fails as a whole
-//! only if the cluster cannot be reached; otherwise each requested item has its own result.
+//! only if the cluster cannot be reached; otherwise each requested item has its own result. A retry never reports the
+//! effect of the call's own earlier attempt as a conflict (`repeats.rs`).
 //!
 //! Not supported yet: delegation tokens.
 
@@ -26,6 +27,7 @@ mod reassignments;
 mod records;
 mod redrive;
 mod registry;
+mod repeats;
 mod retention;
 mod scram;
 mod share_offsets;

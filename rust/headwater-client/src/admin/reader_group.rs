@@ -15,6 +15,7 @@ use headwater_record::{TopicPartition, Uuid};
 use tokio::time::Instant;
 
 use super::{Admin, ConfigChange, ConfigResource, RETENTION_GROUPS};
+use crate::offsets::Pending;
 use crate::partitioner::murmur2;
 use crate::{ClientError, OffsetAndMetadata, counted};
 
@@ -128,7 +129,7 @@ impl ReaderGroup {
     async fn send(&self, stored: &BTreeMap<String, StoredOffsets>) -> Result<(), ClientError> {
         // A commit names its topic. The offsets of a deleted topic would release the records of its successor.
         let names = Vec::from_iter(stored.keys().map(String::as_str));
-        let committed = self.admin.committed(&self.name, None).await?;
+        let committed = self.admin.committed(&self.name, None, Pending::Ignore).await?;
         let mut offsets = BTreeMap::new();
         let mut outcome = Ok(());
         for (name, described) in self.admin.describe_topics(&names).await? {

@@ -7,13 +7,18 @@ use headwater_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
 use headwater_protocol::messages::elect_leaders::ElectLeadersRequest;
-use headwater_protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
+use headwater_protocol::messages::list_partition_reassignments::{
+    ListPartitionReassignmentsRequest, OngoingPartitionReassignment,
+};
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::TopicPartition;
 
-use super::{Admin, ItemResults};
+use super::repeats::Attempts;
+use super::{Admin, ItemResults, fail_if_controller_moved};
 use crate::client::Destination;
 use crate::error::ClientError;
+
+type Ongoing = BTreeMap<TopicPartition, OngoingPartitionReassignment>;
 
 impl Admin {
     /// Assigns new replicas to partitions, the preferred leader first. Returns when the reassignment has started; new
@@ -24,7 +29,9 @@ impl Admin {
         targets: &BTreeMap<TopicPartition, Vec<i32>>,
     ) -> Result<ItemResults<TopicPartition, ()>, ClientError> {
         let targets = targets.iter().map(|(partition, replicas)| (partition, Some(replicas.clone())));
-        self.reassign(by_topic(targets)).await
+        let topics = by_topic(targets);
+        let operation = || "reassigning partitions".to_owned();
+        self.client.retrying(self.limit(), &operation, || self.reassign_once(&topics)).await
     }
 
     /// Cancels the reassignments of partitions, which keep their previous replicas.
@@ -33,42 +40,53 @@ impl Admin {
         &self,
         partitions: &[TopicPartition],
     ) -> Result<ItemResults<TopicPartition, ()>, ClientError> {
-        self.reassign(by_topic(partitions.iter().map(|partition| (partition, None)))).await
-    }
-
-    async fn reassign(
-        &self,
-        topics: Vec<ReassignableTopic>,
-    ) -> Result<ItemResults<TopicPartition, ()>, ClientError> {
-        let operation = || "reassigning partitions".to_owned();
-        let attempt = || async {
-            let request = AlterPartitionReassignmentsRequest {
-                timeout_ms: self.request_timeout_ms(),
-                topics: topics.clone(),
-                ..Default::default()
-            };
-            let answer = self.client.send(&Destination::Controller, request).await?;
-            let message = answer.error_message.as_deref();
-            ClientError::check_with(answer.error_code, message, || "the reassignment".to_owned())?;
-            let mut outcomes = ItemResults::new();
-            for topic in &answer.responses {
-                for partition in &topic.partitions {
-                    let name = TopicPartition::new(&*topic.name, partition.partition_index);
-                    let message = partition.error_message.as_deref();
-                    let outcome = ClientError::check_with(partition.error_code, message, || {
-                        format!("partition {name}")
-                    });
-                    if let Err(error) = &outcome
-                        && error.is(ErrorCode::NotController)
-                    {
-                        return Err(error.clone());
-                    }
-                    outcomes.insert(name, outcome);
+        let topics = by_topic(partitions.iter().map(|partition| (partition, None)));
+        let operation = || "cancelling reassignments".to_owned();
+        let attempts = Attempts::new();
+        let attempt = || attempts.run(self.ongoing_once(), self.reassign_once(&topics));
+        let mut outcomes = self.client.retrying(self.limit(), &operation, attempt).await?;
+        for (name, outcome) in &mut outcomes {
+            if outcome.as_ref().is_err_and(|error| error.is(ErrorCode::NoReassignmentInProgress))
+                && let Some(Some(ongoing)) = attempts.before(|before| before.get(name).cloned())
+            {
+                // The reassignment may also have ended by itself.
+                let topic = self
+                    .client
+                    .retrying(self.limit(), &operation, || self.topic_at_controller(&name.topic))
+                    .await?;
+                let found = topic.partitions.iter().find(|one| one.partition == name.partition);
+                if found.is_some_and(|found| is_undone(&ongoing, &found.replicas)) {
+                    *outcome = Ok(());
                 }
             }
-            Ok(outcomes)
+        }
+        Ok(outcomes)
+    }
+
+    async fn reassign_once(
+        &self,
+        topics: &[ReassignableTopic],
+    ) -> Result<ItemResults<TopicPartition, ()>, ClientError> {
+        let request = AlterPartitionReassignmentsRequest {
+            timeout_ms: self.request_timeout_ms(),
+            topics: topics.to_vec(),
+            ..Default::default()
         };
-        self.client.retrying(self.limit(), &operation, attempt).await
+        let answer = self.client.send(&Destination::Controller, request).await?;
+        let message = answer.error_message.as_deref();
+        ClientError::check_with(answer.error_code, message, || "the reassignment".to_owned())?;
+        let mut outcomes = ItemResults::new();
+        for topic in &answer.responses {
+            for partition in &topic.partitions {
+                let name = TopicPartition::new(&*topic.name, partition.partition_index);
+                let message = partition.error_message.as_deref();
+                let outcome =
+                    ClientError::check_with(partition.error_code, message, || format!("partition {name}"));
+                outcomes.insert(name, outcome);
+            }
+        }
+        fail_if_controller_moved(outcomes.values())?;
+        Ok(outcomes)
     }
 
     /// Makes the first replica of each partition its leader, if it is in sync (KIP-183). Returns how many leaders have
@@ -93,23 +111,30 @@ impl Admin {
         &self,
     ) -> Result<BTreeMap<TopicPartition, Vec<i32>>, ClientError> {
         let operation = || "listing reassignments".to_owned();
-        let attempt = || async {
-            let request =
-                ListPartitionReassignmentsRequest { timeout_ms: self.request_timeout_ms(), topics: None };
-            let answer = self.client.send(&Destination::Controller, request).await?;
-            let message = answer.error_message.as_deref();
-            ClientError::check_with(answer.error_code, message, || "the reassignments".to_owned())?;
-            let mut removing = BTreeMap::new();
-            for topic in &answer.topics {
-                for partition in &topic.partitions {
-                    let name = TopicPartition::new(&*topic.name, partition.partition_index);
-                    removing.insert(name, partition.removing_replicas.clone());
-                }
-            }
-            Ok(removing)
-        };
-        self.client.retrying(self.limit(), &operation, attempt).await
+        let ongoing = self.client.retrying(self.limit(), &operation, || self.ongoing_once()).await?;
+        Ok(ongoing.into_iter().map(|(name, one)| (name, one.removing_replicas)).collect())
     }
+
+    async fn ongoing_once(&self) -> Result<Ongoing, ClientError> {
+        let request =
+            ListPartitionReassignmentsRequest { timeout_ms: self.request_timeout_ms(), topics: None };
+        let answer = self.client.send(&Destination::Controller, request).await?;
+        let message = answer.error_message.as_deref();
+        ClientError::check_with(answer.error_code, message, || "the reassignments".to_owned())?;
+        let mut ongoing = Ongoing::new();
+        for topic in answer.topics {
+            for partition in topic.partitions {
+                ongoing.insert(TopicPartition::new(&*topic.name, partition.partition_index), partition);
+            }
+        }
+        Ok(ongoing)
+    }
+}
+
+/// Returns whether a partition has the `replicas` that it had before a reassignment.
+fn is_undone(reassignment: &OngoingPartitionReassignment, replicas: &[i32]) -> bool {
+    reassignment.removing_replicas.iter().all(|node| replicas.contains(node))
+        && !reassignment.adding_replicas.iter().any(|node| replicas.contains(node))
 }
 
 fn by_topic<'a>(

@@ -15,6 +15,7 @@ use headwater_protocol::messages::describe_user_scram_credentials::{
 use headwater_protocol::{ErrorCode, Str};
 use headwater_security::ScramMechanism;
 
+use super::repeats::Attempts;
 use super::{Admin, ItemResults};
 use crate::client::Destination;
 use crate::error::ClientError;
@@ -75,15 +76,32 @@ impl Admin {
         // client without the permission.
         let users: BTreeSet<&str> = users.into_iter().flatten().copied().collect();
         let operation = || "describing users".to_owned();
-        let attempt = || async {
-            let name = |user: &&str| UserName { name: Str::from(*user) };
-            let users = Some(users.iter().map(name).collect());
-            let answer =
-                self.client.send(&Destination::Any, DescribeUserScramCredentialsRequest { users }).await?;
-            ClientError::check_with(answer.error_code, answer.error_message.as_deref(), operation)?;
-            Ok(answer.results.iter().map(|result| (result.user.to_string(), credentials(result))).collect())
-        };
-        self.client.retrying(self.limit(), &operation, attempt).await
+        self.client
+            .retrying(self.limit(), &operation, || self.credentials_at(&Destination::Any, &users))
+            .await
+    }
+
+    async fn credentials_at(
+        &self,
+        to: &Destination,
+        users: &BTreeSet<&str>,
+    ) -> Result<ItemResults<String, ScramCredentials>, ClientError> {
+        let name = |user: &&str| UserName { name: Str::from(*user) };
+        let users = Some(users.iter().map(name).collect());
+        let answer = self.client.send(to, DescribeUserScramCredentialsRequest { users }).await?;
+        ClientError::check_with(answer.error_code, answer.error_message.as_deref(), || {
+            "describing users".to_owned()
+        })?;
+        Ok(answer.results.iter().map(|result| (result.user.to_string(), credentials(result))).collect())
+    }
+
+    /// Makes one attempt to find out whether the credential exists that `request` deletes.
+    async fn has_credential(&self, request: &AlterUserScramCredentialsRequest) -> Result<bool, ClientError> {
+        let Some(deletion) = request.deletions.first() else { return Ok(false) };
+        let users = BTreeSet::from([deletion.name.as_str()]);
+        let found = self.credentials_at(&Destination::Controller, &users).await?;
+        let mut mechanisms = found.values().flatten().flat_map(BTreeMap::keys);
+        Ok(mechanisms.any(|mechanism| *mechanism as i8 == deletion.mechanism))
     }
 
     /// Sets and deletes credentials of a user, who exists as long as there is one.
@@ -111,7 +129,7 @@ impl Admin {
         requests.sort_by_key(|request| request.deletions.len());
         let operation = || format!("changing user {user}");
         for request in &requests {
-            let attempt = || async {
+            let change = || async {
                 let answer = self.client.send(&Destination::Controller, request.clone()).await?;
                 for result in &answer.results {
                     let message = result.error_message.as_deref();
@@ -119,7 +137,12 @@ impl Admin {
                 }
                 Ok(())
             };
-            self.client.retrying(self.limit(), &operation, attempt).await?;
+            let attempts = Attempts::new();
+            let attempt = || attempts.run(self.has_credential(request), change());
+            let outcome = self.client.retrying(self.limit(), &operation, attempt).await;
+            if !attempts.explain(&outcome, ErrorCode::ResourceNotFound, |existed| *existed) {
+                outcome?;
+            }
         }
         Ok(())
     }

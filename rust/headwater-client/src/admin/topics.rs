@@ -15,14 +15,18 @@ use headwater_protocol::messages::create_topics::{
 use headwater_protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use headwater_protocol::{ErrorCode, Str};
 
+use super::repeats::Attempts;
 use super::{
-    Admin, ConfigEntry, CreatedTopic, ItemResults, NewPartitions, NewTopic, TopicDescription, TopicListing,
-    fail_if_controller_moved,
+    Admin, ConfigEntry, ConfigResource, CreatedTopic, ItemResults, NewPartitions, NewTopic, TopicDescription,
+    TopicListing, fail_if_controller_moved,
 };
 use crate::client::Destination;
 use crate::error::ClientError;
 use crate::metadata::{Scope, TopicMetadata, read_topic};
 use crate::net::Lane;
+
+/// The partition counts of topics, 0 for a missing one. Topics that the user may not describe are absent.
+type Sizes = BTreeMap<String, usize>;
 
 impl Admin {
     /// Creates topics, or only validates the request.
@@ -39,8 +43,41 @@ impl Admin {
             let outcomes = answer.topics.iter().map(|topic| (topic.name.to_string(), created(topic)));
             Ok((outcomes.collect(), answer.throttle_time_ms))
         };
-        let topics = topics.iter().map(|topic| (topic.name.as_str(), creatable(topic))).collect();
-        self.mutate("creating topics", topics, attempt).await
+        let items = topics.iter().map(|topic| (topic.name.as_str(), creatable(topic))).collect();
+        let attempts = Attempts::new();
+        let mut outcomes = self.mutate("creating topics", items, &attempts, attempt).await?;
+        for topic in topics.iter().filter(|_| !validate_only) {
+            let was_missing = |before: &Sizes| before.get(&topic.name) == Some(&0);
+            if let Some(outcome) = outcomes.get_mut(&topic.name)
+                && attempts.explain(outcome, ErrorCode::TopicAlreadyExists, was_missing)
+                && let Some(found) = self.find_as_requested(topic).await.transpose()
+            {
+                *outcome = found;
+            }
+        }
+        Ok(outcomes)
+    }
+
+    /// Describes a topic that exists; `None` if it differs from `topic`, and so is that of another client.
+    #[boxed]
+    async fn find_as_requested(&self, topic: &NewTopic) -> Result<Option<CreatedTopic>, ClientError> {
+        let operation = || format!("describing topic {}", topic.name);
+        let attempt = || async {
+            let found = self.topic_at_controller(&topic.name).await?;
+            let described = self.describe_configs(&[ConfigResource::Topic(topic.name.clone())]).await?;
+            let configs = match described.into_values().next().transpose() {
+                Err(error) if error.is_authorization() => Vec::new(),
+                configs => configs?.unwrap_or_default(),
+            };
+            Ok(CreatedTopic {
+                topic_id: found.id,
+                partitions: found.partitions.len() as i32,
+                replication_factor: found.partitions.first().map_or(0, |first| first.replicas.len() as i16),
+                configs,
+            })
+        };
+        let found = self.client.retrying(self.limit(), &operation, attempt).await?;
+        Ok(Some(found).filter(|found| is_as_requested(found, topic)))
     }
 
     /// Deletes topics.
@@ -70,7 +107,15 @@ impl Admin {
             Ok((outcomes.collect(), reply.body.throttle_time_ms))
         };
         let topics = topics.iter().map(|name| (*name, Str::from(*name))).collect();
-        self.mutate("deleting topics", topics, attempt).await
+        let attempts = Attempts::new();
+        let mut outcomes = self.mutate("deleting topics", topics, &attempts, attempt).await?;
+        for (name, outcome) in &mut outcomes {
+            let existed = |before: &Sizes| before.get(name).is_some_and(|size| *size > 0);
+            if attempts.explain(outcome, ErrorCode::UnknownTopicOrPartition, existed) {
+                *outcome = Ok(());
+            }
+        }
+        Ok(outcomes)
     }
 
     /// Increases the partition count of topics, or only validates the request.
@@ -93,7 +138,55 @@ impl Admin {
             Ok((outcomes.collect(), answer.throttle_time_ms))
         };
         let topics = additions.iter().map(|addition| (addition.0.as_str(), growing(addition))).collect();
-        self.mutate("creating partitions", topics, attempt).await
+        let attempts = Attempts::new();
+        let mut outcomes = self.mutate("creating partitions", topics, &attempts, attempt).await?;
+        for (name, addition) in additions.iter().filter(|_| !validate_only) {
+            let count = usize::try_from(addition.count).unwrap_or(0);
+            let was_smaller = |before: &Sizes| before.get(name).is_some_and(|size| *size < count);
+            if let Some(outcome) = outcomes.get_mut(name)
+                && attempts.explain(outcome, ErrorCode::InvalidPartitions, was_smaller)
+            {
+                let operation = || format!("describing topic {name}");
+                let found = self.client.retrying(self.limit(), &operation, || self.topic_at_controller(name));
+                if found.await?.partitions.len() == count {
+                    *outcome = Ok(());
+                }
+            }
+        }
+        Ok(outcomes)
+    }
+
+    /// Makes one attempt to describe topics at the node that gets the changes. Another one may not know the latest yet.
+    #[boxed]
+    async fn topics_at_controller(
+        &self,
+        names: &[&str],
+    ) -> Result<ItemResults<String, Arc<TopicMetadata>>, ClientError> {
+        let scope = Scope::Topics(names.iter().map(|name| Arc::from(*name)).collect());
+        let timeout = self.client.config().request_timeout();
+        let build = |version| scope.request(version, false);
+        let (_, answer) =
+            self.client.send_versioned(&Destination::Controller, i16::MAX, timeout, build).await?;
+        let named = answer.topics.iter().filter_map(|topic| Some((topic.name.as_deref()?, topic)));
+        Ok(named.map(|(name, topic)| (name.to_owned(), read_topic(name.into(), topic, None))).collect())
+    }
+
+    pub(super) async fn topic_at_controller(&self, name: &str) -> Result<Arc<TopicMetadata>, ClientError> {
+        let unknown = || ClientError::rejected(ErrorCode::UnknownTopicOrPartition, format!("topic {name}"));
+        self.topics_at_controller(&[name]).await?.remove(name).ok_or_else(unknown)?
+    }
+
+    async fn sizes(&self, names: &[&str]) -> Result<Sizes, ClientError> {
+        let mut sizes = Sizes::new();
+        for (name, found) in self.topics_at_controller(names).await? {
+            let size = match found {
+                Ok(topic) => topic.partitions.len(),
+                Err(error) if error.is(ErrorCode::UnknownTopicOrPartition) => 0,
+                Err(_) => continue,
+            };
+            sizes.insert(name, size);
+        }
+        Ok(sizes)
     }
 
     /// Sends `topics`, which are names with their parts of a request, to the controller. `attempt` returns their results
@@ -103,6 +196,7 @@ impl Admin {
         &self,
         operation: &str,
         mut topics: Vec<(&str, I)>,
+        attempts: &Attempts<Sizes>,
         attempt: impl Fn(Vec<I>) -> A + Sync,
     ) -> Result<ItemResults<String, T>, ClientError>
     where
@@ -113,15 +207,16 @@ impl Admin {
         let deadline = env.now() + self.limit();
         let mut outcomes = ItemResults::new();
         let mut limit = self.limit();
+        let names = Vec::from_iter(topics.iter().map(|(name, _)| *name));
         loop {
             let items: Vec<I> = topics.iter().map(|(_, item)| item.clone()).collect();
             let round = self.client.retrying(limit, &operation, || {
                 let answer = attempt(items.clone());
-                async {
+                attempts.run(self.sizes(&names), async {
                     let (answered, throttle_time_ms) = answer.await?;
                     fail_if_controller_moved(answered.values())?;
                     Ok((answered, throttle_time_ms))
-                }
+                })
             });
             let (answered, throttle_time_ms) = match round.await {
                 Ok(answer) => answer,
@@ -222,6 +317,18 @@ fn creatable(topic: &NewTopic) -> CreatableTopic {
             .map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) })
             .collect(),
     }
+}
+
+fn is_as_requested(found: &CreatedTopic, topic: &NewTopic) -> bool {
+    let assigned = Some(topic.assignment.len() as i32).filter(|count| *count > 0);
+    let partitions = assigned.or(topic.partitions).filter(|count| *count > 0);
+    let replication_factor = topic.replication_factor.filter(|count| *count > 0);
+    let has_requested_value = |entry: &ConfigEntry| {
+        topic.configs.get(&entry.name).is_none_or(|value| entry.value.as_ref() == Some(value))
+    };
+    partitions.is_none_or(|count| count == found.partitions)
+        && replication_factor.is_none_or(|count| count == found.replication_factor)
+        && found.configs.iter().all(has_requested_value)
 }
 
 fn growing((name, additions): (&String, &NewPartitions)) -> CreatePartitionsTopic {

@@ -252,7 +252,14 @@ impl Fetcher {
             self.pending.push(Box::pin(async move {
                 let partitions = committed.keys().cloned().collect();
                 let limit = shared.api_timeout();
-                let outcome = offsets::committed(&shared.client, &group, Some(&partitions), limit).await;
+                let outcome = offsets::committed(
+                    &shared.client,
+                    &group,
+                    Some(&partitions),
+                    offsets::Pending::Await,
+                    limit,
+                )
+                .await;
                 Event::Committed { requested: committed, outcome }
             }));
         }

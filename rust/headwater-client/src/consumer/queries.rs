@@ -23,8 +23,14 @@ impl Consumer {
         self.open()?;
         let shared = self.shared();
         let requested: BTreeSet<TopicPartition> = partitions.iter().cloned().collect();
-        let mut found =
-            offsets::committed(&shared.client, shared.group()?, Some(&requested), self.limit()).await?;
+        let mut found = offsets::committed(
+            &shared.client,
+            shared.group()?,
+            Some(&requested),
+            offsets::Pending::Await,
+            self.limit(),
+        )
+        .await?;
         Ok(requested.into_iter().map(|name| (name.clone(), found.remove(&name))).collect())
     }
 

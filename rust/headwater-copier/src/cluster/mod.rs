@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use headwater_client::admin::{ConfigEntry, ConfigResource, OffsetSpec};
 use headwater_client::mirror::PointTopics;
-use headwater_client::{Admin, ClientError, ConnectionId, ErrorCode, IsolationLevel};
+use headwater_client::{Admin, ClientError, ConnectionId, ErrorCode, IsolationLevel, OffsetAndMetadata};
 use headwater_env::sync::Mutex;
 use headwater_error::Explain;
 use headwater_record::TopicPartition;
@@ -27,6 +27,8 @@ use crate::source::{
 };
 
 const METADATA_WAIT: Duration = Duration::from_secs(10);
+/// How long a copy that ends waits for a transaction that has offsets of a group.
+const COMMIT_WAIT: Duration = Duration::from_secs(2);
 const GROUPS_IN_FLIGHT_MAX: usize = 32;
 /// The value of `ConfigEntry::source` for a setting of the topic itself.
 const SET_ON_TOPIC: i8 = 1;
@@ -148,8 +150,7 @@ impl ClusterSource {
     async fn read_groups(&self, names: BTreeMap<String, bool>) -> Result<BTreeMap<String, SourceGroup>> {
         let mut found = BTreeMap::new();
         for names in Vec::from_iter(names).chunks(GROUPS_IN_FLIGHT_MAX) {
-            let calls =
-                Vec::from_iter(names.iter().map(|(name, _)| self.admin.list_group_offsets(name, None)));
+            let calls = Vec::from_iter(names.iter().map(|(name, _)| self.read_offsets(name)));
             for (outcome, (name, is_share)) in join_all(calls).await.into_iter().zip(names) {
                 match outcome {
                     Ok(offsets) => {
@@ -169,6 +170,20 @@ impl ClusterSource {
             }
         }
         Ok(found)
+    }
+
+    /// Returns the committed offsets of a group. Those before an open transaction are right until it commits.
+    async fn read_offsets(
+        &self,
+        group: &str,
+    ) -> std::result::Result<BTreeMap<TopicPartition, Option<OffsetAndMetadata>>, ClientError> {
+        // Apache Kafka confirms a commit before its offsets count. No later round corrects them in a copy that ends.
+        if !self.job.follows()
+            && let Ok(offsets) = self.admin.within(COMMIT_WAIT).stable_group_offsets(group).await
+        {
+            return Ok(offsets);
+        }
+        self.admin.list_group_offsets(group, None).await
     }
 
     /// Moves the start offsets of a share group to the end where it has no lag. Apache Kafka reports an older start

@@ -161,7 +161,7 @@ impl Group {
             Some(Err(error)) if !error.is(ErrorCode::GroupIdNotFound) => return Err(error),
             _ => (false, false),
         };
-        let stored = target.list_group_offsets(name, None).await?;
+        let stored = target.stable_group_offsets(name).await?;
         self.checked_at = Some(now);
         // A group that was deleted in the target gets its offsets again.
         let is_stored = |partition: &TopicPartition| stored.get(partition).is_some_and(Option::is_some);

@@ -132,7 +132,7 @@ pub(super) async fn rewind_groups(target: &Admin, mirrors: &Mirrors, job: &Job) 
     // A share group follows a truncation by itself.
     for group in listed.iter().filter(|group| !group.is_share()) {
         let name = &group.group_id;
-        let committed = match target.list_group_offsets(name, None).await {
+        let committed = match target.stable_group_offsets(name).await {
             Ok(committed) => committed,
             Err(error) => {
                 unknown(error);
@@ -183,7 +183,7 @@ async fn complete_group(
     group: &SourceGroup,
     is_stopped: bool,
 ) -> std::result::Result<bool, ClientError> {
-    let stored = target.list_group_offsets(name, None).await?;
+    let stored = target.stable_group_offsets(name).await?;
     let mut changed = group.offsets.clone();
     let stored_at = |partition: &_| stored.get(partition).and_then(Option::as_ref);
     changed.retain(|partition, wanted| stored_at(partition).is_none_or(|at| at.offset != wanted.offset));
