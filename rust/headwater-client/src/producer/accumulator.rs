@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use super::ProduceRecord;
 use super::delivery::{Completion, DeliveryHandle, DeliveryResult, Token};
 use super::gate::{AppendGate, TransactionStamp};
+use super::obstacles::Obstacles;
 use crate::config::ProducerConfig;
 use crate::error::{Blocked, ClientError, ProduceError};
 use crate::metadata::TopicMetadata;
@@ -141,6 +142,7 @@ pub(crate) struct Accumulator {
     incomplete: Mutex<Incomplete>,
     pub(crate) flushes: AtomicUsize,
     pub(crate) gate: AppendGate,
+    pub(crate) obstacles: Obstacles,
     pub(crate) topics_changed: Notify,
 }
 
@@ -181,6 +183,7 @@ impl Accumulator {
             incomplete: Mutex::default(),
             flushes: AtomicUsize::new(0),
             gate: AppendGate::new(),
+            obstacles: Obstacles::default(),
             topics_changed: Notify::new(),
         }
     }

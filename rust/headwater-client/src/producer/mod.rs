@@ -6,6 +6,7 @@
 mod accumulator;
 mod delivery;
 mod gate;
+mod obstacles;
 mod response;
 mod retention;
 mod sealed_batches;
@@ -192,7 +193,7 @@ impl Producer {
     }
 
     /// Waits until it is worth retrying a `produce` that failed with [`ProduceError::WouldBlock`]. Fails after
-    /// `max.block.ms`.
+    /// `max.block.ms`, or earlier with KAFKA_STORAGE_ERROR if a full or failed disk keeps the buffer full.
     #[boxed]
     pub async fn ready(&self, topic: &TopicHandle, record: &ProduceRecord<'_>) -> Result<(), ClientError> {
         self.ready_within(topic, record, Duration::from_millis(self.config().max_block_ms)).await
@@ -212,24 +213,34 @@ impl Producer {
             self.known(topic).await;
             // Counting this call as waiting for memory would make the sender cut `linger.ms` short.
             if accumulator.has_room(record) {
-                return;
+                return Ok(());
             }
             let _waiting = CounterGuard::new(&accumulator.waiting_for_memory);
-            loop {
-                let freed = accumulator.memory_freed.notified();
-                tokio::pin!(freed);
-                freed.as_mut().enable();
-                if accumulator.has_room(record) {
-                    return;
-                }
-                accumulator.wake_sender.notify_one();
-                freed.await;
+            tokio::select! {
+                biased;
+                () = self.room(record) => Ok(()),
+                error = accumulator.obstacles.storage_error() => Err(error),
             }
         };
         tokio::select! {
             biased;
             () = self.inner.closing.cancelled() => Err(ClientError::Closed),
-            outcome = tokio::time::timeout(limit, waiting) => outcome.map_err(|_| self.blocked(topic)),
+            outcome = tokio::time::timeout(limit, waiting) => outcome.unwrap_or_else(|_| Err(self.blocked(topic))),
+        }
+    }
+
+    /// Waits until the buffer has room for a record.
+    async fn room(&self, record: &ProduceRecord<'_>) {
+        let accumulator = &self.inner.accumulator;
+        loop {
+            let freed = accumulator.memory_freed.notified();
+            tokio::pin!(freed);
+            freed.as_mut().enable();
+            if accumulator.has_room(record) {
+                return;
+            }
+            accumulator.wake_sender.notify_one();
+            freed.await;
         }
     }
 
@@ -240,7 +251,7 @@ impl Producer {
             let used = self.inner.accumulator.memory_used();
             let operation =
                 format!("waiting for memory ({used} of buffer.memory={} used)", self.config().buffer_memory);
-            return ClientError::TimedOut { operation, after };
+            return self.inner.accumulator.obstacles.timed_out(&operation, after);
         }
         match topic.0.last_error.load_full() {
             Some(error) => ClientError::clone(&error),
@@ -292,7 +303,7 @@ impl Producer {
             None => flushed.await,
             Some(limit) => tokio::time::timeout(limit, flushed)
                 .await
-                .map_err(|_| ClientError::TimedOut { operation: "flushing".into(), after: limit })?,
+                .map_err(|_| self.inner.accumulator.obstacles.timed_out("flushing", limit))?,
         }
         self.wait_for_warnings(started, timeout.unwrap_or(Duration::MAX)).await;
         Ok(())

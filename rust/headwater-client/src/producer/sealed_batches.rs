@@ -67,6 +67,8 @@ pub(crate) struct PartitionState {
     pub(crate) not_before: Option<Instant>,
     /// The last retriable error since a batch was delivered. It explains a timeout.
     pub(crate) last_error: Option<ClientError>,
+    /// Since when the leader has reported storage errors, and no other outcome.
+    pub(crate) storage_errors_since: Option<Instant>,
     /// Number of the last transaction that the partition was added to.
     pub(crate) transaction: u64,
     identity: Identity,
@@ -91,6 +93,7 @@ impl PartitionState {
             on_wire: 0,
             not_before: None,
             last_error: None,
+            storage_errors_since: None,
             transaction: 0,
             identity: Identity::NONE,
             next_ordinal: 0,

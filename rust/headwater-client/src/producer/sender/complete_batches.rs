@@ -2,8 +2,10 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::produce::{PartitionProduceResponse, ProduceResponse};
 use tokio::time::Instant;
 
@@ -12,6 +14,7 @@ use crate::error::ClientError;
 use crate::net::Lane;
 use crate::producer::accumulator::Batch;
 use crate::producer::delivery::{BatchReport, Completion, Delivered, DeliveryResult, Token};
+use crate::producer::obstacles::STORAGE_WAIT;
 use crate::producer::response::{Action, evaluate};
 use crate::producer::sealed_batches::Sealed;
 
@@ -120,13 +123,17 @@ impl Sender {
     pub(super) fn retry(&mut self, index: usize, mut batch: Sealed, error: &ClientError) {
         let now = self.client.env().now();
         batch.attempts += 1;
-        if batch.attempts > self.accumulator.config.retries {
+        let is_abandoned = error.is(ErrorCode::KafkaStorageError)
+            && self.accumulator.obstacles.is_reported()
+            && self.accumulator.flushes.load(Ordering::Acquire) > 0;
+        if is_abandoned || batch.attempts > self.accumulator.config.retries {
             return self.fail_with_possible_gap(index, batch, error.clone());
         }
         if batch.created + self.delivery_timeout() <= now {
             let error = self.timed_out(&batch, Some(error));
             return self.fail_with_possible_gap(index, batch, error);
         }
+        self.note_obstacle(index, error, now);
         let mut backoff = self.client.backoff();
         // A batch stores no backoff, so advance a new one to this attempt.
         let mut pause = backoff.next(self.client.env());
@@ -140,6 +147,23 @@ impl Sender {
         self.activate(index);
     }
 
+    fn note_obstacle(&mut self, index: usize, error: &ClientError, now: Instant) {
+        let since = &mut self.partitions[index].storage_errors_since;
+        if error.is(ErrorCode::KafkaStorageError) {
+            if since.is_none() {
+                tracing::warn!(%error, "retrying records that the broker cannot store");
+                *since = Some(now);
+            }
+        } else if error.is(ErrorCode::OutOfOrderSequenceNumber) {
+            // The batch only follows a rejected one.
+            return;
+        } else {
+            *since = None;
+        }
+        let is_lasting = since.is_some_and(|since| since + STORAGE_WAIT <= now);
+        self.accumulator.obstacles.retried(error, is_lasting);
+    }
+
     pub(super) fn split(&mut self, index: usize, batch: Sealed) {
         match self.partitions[index].split(&batch, &self.accumulator) {
             Ok(parts) => {
@@ -151,8 +175,11 @@ impl Sender {
     }
 
     pub(super) fn delivered(&mut self, index: usize, batch: Sealed, delivered: Delivered) {
-        self.partitions[index].last_error = None;
         let partition = &mut self.partitions[index];
+        if partition.last_error.take().is_some() {
+            partition.storage_errors_since = None;
+            self.accumulator.obstacles.recovered();
+        }
         partition.acknowledged(&batch);
         partition.not_before = None;
         self.retention.delivered(&partition.queue.topic, &batch.bytes);
