@@ -43,7 +43,8 @@ pub(crate) fn with_subjects(root: clap::Command) -> clap::Command {
         `headwater start` runs a server. The other commands work with any server that speaks the Kafka protocol, \
         including Apache Kafka; `verify`, `repair` and `export --data` use the data directory of a stopped \
         server.\n\n\
-        Data goes to stdout, everything else to stderr. Exit codes: 0 success, 1 failure, 2 invalid usage, \
+        Data goes to stdout, everything else to stderr. With `--json`, an error is one line with a JSON object. \
+        Exit codes: 0 success, 1 failure, 2 invalid usage, \
         130 interrupted. `cluster status` exits with 3 if the cluster is degraded and 4 if it is unavailable; `doctor` \
         exits with 3 for warnings and 4 for errors.",
     after_help = examples!(

@@ -313,9 +313,9 @@ impl ClientFlags {
     }
 }
 
-/// Prints the state of the cluster as a hint after a command has timed out, unless the cluster is healthy.
-pub(crate) async fn explain_outage(session: &Session) -> Result<(), Failure> {
-    let Some((servers, used)) = session.cluster.get().cloned() else { return Ok(()) };
+/// Returns a hint if the cluster that the command has used is not healthy.
+pub(crate) async fn describe_outage(session: &Session) -> Result<Option<String>, Failure> {
+    let Some((servers, used)) = session.cluster.get().cloned() else { return Ok(None) };
     let mut config = AdminConfig::default();
     config.client.security = used.security;
     config.client.headwater_address_map = used.headwater_address_map;
@@ -324,8 +324,6 @@ pub(crate) async fn explain_outage(session: &Session) -> Result<(), Failure> {
     let registered = Vec::from_iter(health.nodes.iter().filter(|node| node.id.is_some()));
     let is_out_of_reach =
         !registered.is_empty() && registered.iter().all(|node| node.state == NodeState::Unreachable);
-    if health.verdict != Verdict::Healthy && !health.nodes.is_empty() && !is_out_of_reach {
-        print_to_stderr(&format!("hint: the cluster is {}", printable(&health.headline(), &[])));
-    }
-    Ok(())
+    let has_outage = health.verdict != Verdict::Healthy && !health.nodes.is_empty() && !is_out_of_reach;
+    Ok(has_outage.then(|| format!("the cluster is {}", printable(&health.headline(), &[]))))
 }

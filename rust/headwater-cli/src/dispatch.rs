@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::arguments::{Arguments, Command, ToolCommand};
-use crate::client_flags::explain_outage;
-use crate::failure::{EXIT_SUCCESS, Failure};
+use crate::client_flags::describe_outage;
+use crate::failure::{EXIT_SUCCESS, Failure, print_to_stderr, prints_json};
 use crate::logging::log_to_stderr;
 use crate::python::Outcome;
 use crate::session::{self, Session};
@@ -43,14 +43,23 @@ fn run_command(command: Command) -> Result<Outcome, Failure> {
 /// Adds the state of the cluster to a slow failure.
 async fn run_and_explain(command: ToolCommand, session: &Session) -> Result<(), Failure> {
     let began = session.env.now();
-    match run_tool(command, session).await {
-        Err(failure @ Failure::Failed { .. }) if session.env.now() - began >= SLOW_FAILURE => {
-            failure.print();
-            session.unless_interrupted(explain_outage(session)).await?;
-            Err(Failure::AlreadyPrinted)
-        }
-        outcome => outcome,
+    let (reason, hint) = match run_tool(command, session).await {
+        Err(Failure::Failed { reason, hint }) if session.env.now() - began >= SLOW_FAILURE => (reason, hint),
+        outcome => return outcome,
+    };
+    let outage = session.unless_interrupted(describe_outage(session));
+    if prints_json() {
+        return Err(Failure::Failed {
+            reason: reason.and_hint(hint.as_deref()),
+            hint: outage.await.unwrap_or(None),
+        });
     }
+    // A person should not wait for the survey to see the error.
+    Failure::Failed { reason, hint }.print();
+    if let Some(outage) = outage.await? {
+        print_to_stderr(&format!("hint: {outage}"));
+    }
+    Err(Failure::AlreadyPrinted)
 }
 
 /// Streaming commands handle the first signal themselves and shut down cleanly. The others are cancelled.

@@ -1,7 +1,9 @@
 //! Why a command fails: message, hint and exit code.
 
+use std::ffi::OsString;
 use std::fmt;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use headwater_client::admin::ItemResults;
 use headwater_client::{ClientError, ConfigError, ErrorCode, ProduceError};
@@ -19,6 +21,9 @@ pub(crate) const DEGRADED: i32 = 3;
 pub(crate) const UNAVAILABLE: i32 = 4;
 /// Exit code after Ctrl-C or SIGTERM.
 pub(crate) const INTERRUPTED: i32 = 130;
+
+/// Whether the running command has `--json`. Like stderr, this belongs to the process.
+static PRINTS_JSON: AtomicBool = AtomicBool::new(false);
 
 /// Why a command ends early.
 #[derive(Debug)]
@@ -89,12 +94,40 @@ impl Failure {
     }
 }
 
-/// Writes `error: …` and `hint: …` to stderr.
+/// Chooses the format of errors. The arguments are not parsed, because they may be invalid.
+pub(crate) fn choose_error_format(arguments: &[OsString]) {
+    let has_json = arguments.iter().take_while(|one| *one != "--").any(|one| one == "--json");
+    PRINTS_JSON.store(has_json, Ordering::Relaxed);
+}
+
+/// Returns whether errors are printed as JSON.
+pub(crate) fn prints_json() -> bool {
+    PRINTS_JSON.load(Ordering::Relaxed)
+}
+
+/// Writes `error: …` and `hint: …` to stderr, or one line with a JSON object that has these fields.
 pub(crate) fn print_error(message: &str, hint: Option<&str>) {
-    print_to_stderr(&format!("error: {}", message.trim_end_matches('.')));
+    let message = message.trim_end_matches('.');
+    if prints_json() {
+        return print_to_stderr(&serde_json::json!({"error": message, "hint": hint}).to_string());
+    }
+    print_to_stderr(&format!("error: {message}"));
     if let Some(hint) = hint {
         print_to_stderr(&format!("hint: {hint}"));
     }
+}
+
+/// Prints why the arguments are invalid, or the help or the version, which clap also returns as errors.
+pub(crate) fn print_usage_error(error: &clap::Error) {
+    if !(prints_json() && error.use_stderr()) {
+        // Ignore a closed stdout.
+        return drop(error.print());
+    }
+    let text = error.render().to_string();
+    let mut paragraphs = text.split("\n\n").map(|lines| Vec::from_iter(lines.split_whitespace()).join(" "));
+    let message = paragraphs.next().unwrap_or_default();
+    let hint = Vec::from_iter(paragraphs).join("; ");
+    print_error(message.trim_start_matches("error: "), Some(hint.as_str()).filter(|hint| !hint.is_empty()));
 }
 
 /// Writes one line to stderr, without escape codes. Errors are ignored: there is no other place to report them.

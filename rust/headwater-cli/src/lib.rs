@@ -67,13 +67,13 @@ pub fn run(arguments: Vec<OsString>) -> i32 {
 
 /// Like [`run`], but returns a command that is implemented in Python instead of failing.
 pub fn run_or_hand_over(arguments: Vec<OsString>) -> Outcome {
+    failure::choose_error_format(&arguments);
     let arguments = std::iter::once(OsString::from("headwater")).chain(arguments);
     let matches = command().try_get_matches_from(arguments);
     match matches.and_then(|mut matches| arguments::Arguments::from_arg_matches_mut(&mut matches)) {
         Ok(arguments) => dispatch::run(arguments),
         Err(error) => {
-            // clap reports help and version as errors with code 0. Ignore a closed stdout.
-            drop(error.print());
+            failure::print_usage_error(&error);
             Outcome::Exit(error.exit_code())
         }
     }

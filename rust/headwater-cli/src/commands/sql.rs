@@ -33,7 +33,6 @@ pub(crate) struct Sql {
     format: Option<String>,
     /// Print one JSON object per row
     #[arg(long, conflicts_with = "format", help_heading = "Output")]
-    #[serde(skip)]
     json: bool,
     /// Write the result of the last statement to this file, replacing it
     #[arg(short = 'o', long, value_name = "FILE", help_heading = "Output")]
