@@ -8,7 +8,7 @@ use super::{broker_keys, group_keys, topic_keys};
 /// Returns the page as Markdown.
 pub fn reference_page() -> String {
     let mut page = String::from(
-        "# Configuration\n\nThe settings have the names and types of Apache Kafka 4.4, and its defaults unless the description says otherwise. Settings with the prefix `headwater.`, and `retention.groups`, only exist in Headwater. A value that promises something that Headwater does not do is [rejected](#settings-with-a-fixed-value). Settings that only tune Kafka's implementation are accepted, but [have no effect](#settings-without-effect). Elements of a list are separated by commas.\n\nSet topic settings with `headwater topic create -c` or `headwater config alter --topic`. Set group settings with `headwater config alter --group`; broker settings such as `group.share.max.delivery.count.limit` limit their values. Set broker settings with `headwater start --config-file FILE` or `-c`. The settings that start with `ssl.` or `sasl.`, and `connections.max.reauth.ms`, can also be set for one listener, with the prefix `listener.name.<listener>.`; see [Secure a cluster](../guides/security.md).\n\nWhen a setting has no value, the settings in the column *falls back to* apply in this order, and then the default.\n",
+        "# Configuration\n\nThe settings have the names and types of Apache Kafka 4.4, and its defaults unless the description says otherwise. Settings with the prefix `headwater.`, and `retention.groups`, only exist in Headwater. A value that promises something that Headwater does not do is [rejected](#settings-with-a-fixed-value). Settings that only tune Kafka's implementation are accepted, but [have no effect](#settings-without-effect). Elements of a list are separated by commas.\n\nSet topic settings with `headwater topic create -c` or `headwater config alter --topic`. Set group settings with `headwater config alter --group`; broker settings such as `group.share.max.delivery.count.limit` limit their values. Set broker settings with `headwater start --config-file FILE` or `-c`. The settings that start with `ssl.` or `sasl.`, and `connections.max.reauth.ms`, can also be set for one listener, with the prefix `listener.name.<listener>.`; see [Secure a cluster](../guides/security.md).\n\nWhen a setting has no value, the settings in the column *falls back to* apply in this order, and then the default. *Dynamic* broker settings can change at run time.\n",
     );
     section(&mut page, "Topic settings", topic_keys());
     section(&mut page, "Group settings", group_keys());
@@ -16,23 +16,27 @@ pub fn reference_page() -> String {
     page.push_str(
         "\n## Settings with a fixed value\n\nThese settings are only accepted with a value that describes what Headwater does. If the metadata of a cluster already contains another value, each node logs a warning when it starts.\n\n",
     );
-    list(&mut page, |key| {
-        Some(format!("{} Other values are rejected: {}.", key.doc, key.restriction?.reason))
-    });
+    for (scope, keys) in scopes() {
+        for key in keys {
+            if let Some(restriction) = key.restriction {
+                let Key { name, doc, .. } = key;
+                let reason = restriction.reason;
+                let _ = writeln!(page, "- `{name}` ({scope}): {doc} Other values are rejected: {reason}.");
+            }
+        }
+    }
     page.push_str(
-        "\n## Settings without effect\n\nThese settings tune threads, buffers and timers of Kafka, or features that cannot be turned on here. Headwater checks and stores them, so that existing configuration files and tools work, but does not use their values.\n\n",
+        "\n## Settings without effect\n\nThese settings tune threads, buffers and timers of Kafka, or features that cannot be turned on here. Headwater checks and stores them, so that existing configuration files and tools work, but does not use their values. For threads and buffers, see `headwater.worker.threads` and `headwater.memory.bytes`.\n\n",
     );
-    list(&mut page, |key| (key.effect == Effect::Ignored).then(|| key.doc.to_owned()));
+    for (scope, keys) in scopes() {
+        let ignored = keys.iter().filter(|key| key.effect == Effect::Ignored).map(|key| key.name);
+        let _ = writeln!(page, "- Of a {scope}: {}", code(&Vec::from_iter(ignored)));
+    }
     page
 }
 
-/// Appends a list of the keys for which `describe` returns a text.
-fn list(page: &mut String, describe: impl Fn(&Key) -> Option<String>) {
-    for (scope, keys) in [("topic", topic_keys()), ("group", group_keys()), ("broker", broker_keys())] {
-        for (name, text) in keys.iter().filter_map(|key| Some((key.name, describe(key)?))) {
-            let _ = writeln!(page, "- `{name}` ({scope}): {text}");
-        }
-    }
+fn scopes() -> [(&'static str, &'static [Key]); 3] {
+    [("topic", topic_keys()), ("group", group_keys()), ("broker", broker_keys())]
 }
 
 /// Appends the table of the keys that have an effect.
@@ -54,7 +58,7 @@ fn section(page: &mut String, title: &str, keys: &[Key]) {
             let _ = write!(meaning, " {limits}.");
         }
         if key.update == Update::Dynamic {
-            meaning.push_str(" Can change at run time.");
+            meaning.push_str(" Dynamic.");
         }
         let name = key.name;
         let kind = key.kind.name();
@@ -97,12 +101,14 @@ mod tests {
     #[test]
     fn each_key_is_in_one_table_or_list() {
         let page = reference_page();
-        let (tables, list) = page.split_once("## Settings with a fixed value").unwrap();
+        let (tables, lists) = page.split_once("## Settings with a fixed value").unwrap();
         let count = |text: &str, prefix: &str| text.lines().filter(|line| line.starts_with(prefix)).count();
+        let ignored =
+            lists.lines().filter(|line| line.starts_with("- Of a ")).flat_map(|line| line.split(", "));
         assert_eq!(
-            count(tables, "| `") + count(list, "- `"),
+            count(tables, "| `") + count(lists, "- `") + ignored.count(),
             topic_keys().len() + group_keys().len() + broker_keys().len()
         );
-        assert!(tables.contains("| `headwater.flush` |") && list.contains("- `preallocate` (topic)"));
+        assert!(tables.contains("| `headwater.flush` |") && lists.contains(", `preallocate`, "));
     }
 }

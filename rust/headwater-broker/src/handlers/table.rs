@@ -270,7 +270,8 @@ mod tests {
     fn the_reference_names_what_each_api_needs() {
         let page = include_str!("../../../../docs/reference/authorization.md");
         for ApiRow { key, needs, .. } in ROWS {
-            let line = page.lines().find(|line| line.starts_with(&format!("| {} |", key.name())));
+            let has_key = |names: &str| names.split(',').any(|name| name.trim() == key.name());
+            let line = page.lines().find(|line| line.split('|').nth(1).is_some_and(has_key));
             let line = line.unwrap_or_else(|| panic!("{key:?} is missing"));
             assert_eq!(line.matches("` on ").count(), needs.len(), "{line}");
             for (operation, kind) in *needs {
