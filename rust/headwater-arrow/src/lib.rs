@@ -48,7 +48,6 @@ pub use interrupt::{CancelFlag, Deadline, Interrupt, Interruption, Uninterrupted
 pub use pool::Pool;
 pub use scans::bound::{BoundError, OffsetBound, ScanBound};
 pub use scans::error::ScanError;
-pub use scans::expiry::Expiry;
 pub use scans::extent::{Extent, PartitionExtent, accept};
 pub use scans::host::{Host, Metadata};
 pub use scans::inference::{CachePolicy, InferenceScan};
@@ -63,7 +62,7 @@ pub use scans::table::Table;
 pub use send::import::{ImportedStream, import_array, one_batch};
 pub use send::json::json_texts;
 pub use sources::error::{FilePosition, PartitionError, SourceError};
-pub use sources::topic_state::{Needs, Retention};
+pub use sources::topic_state::Needs;
 pub use tables::BadRows;
 pub use tables::arguments::{PartArguments, TableArguments};
 pub use tables::decoder::{BatchLimits, Decoder, Filled};

@@ -32,6 +32,7 @@ mod retention;
 mod scram;
 mod share_offsets;
 mod time;
+mod topic_settings;
 mod topics;
 mod transactions;
 mod types;
@@ -62,6 +63,7 @@ pub use redrive::Redriven;
 pub use retention::{RETENTION_GROUPS, RETENTION_GROUPS_DEFAULT, RetentionHold};
 pub use scram::{ScramChanges, ScramCredentials, ScramPassword, parse_scram_mechanism};
 pub use time::CONFIRMED_TIME_SETTING;
+pub use topic_settings::TopicSettings;
 pub use transactions::TransactionDescription;
 pub use types::*;
 

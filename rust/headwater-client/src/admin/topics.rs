@@ -17,8 +17,8 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::repeats::Attempts;
 use super::{
-    Admin, ConfigEntry, ConfigResource, CreatedTopic, ItemResults, NewPartitions, NewTopic, TopicDescription,
-    TopicListing, fail_if_controller_moved,
+    Admin, ConfigEntry, CreatedTopic, ItemResults, NewPartitions, NewTopic, TopicDescription, TopicListing,
+    fail_if_controller_moved,
 };
 use crate::client::Destination;
 use crate::error::ClientError;
@@ -64,11 +64,7 @@ impl Admin {
         let operation = || format!("describing topic {}", topic.name);
         let attempt = || async {
             let found = self.topic_at_controller(&topic.name).await?;
-            let described = self.describe_configs(&[ConfigResource::Topic(topic.name.clone())]).await?;
-            let configs = match described.into_values().next().transpose() {
-                Err(error) if error.is_authorization() => Vec::new(),
-                configs => configs?.unwrap_or_default(),
-            };
+            let configs = self.topic_settings(&topic.name).await?.0;
             Ok(CreatedTopic {
                 topic_id: found.id,
                 partitions: found.partitions.len() as i32,

@@ -15,6 +15,7 @@
 //!
 //! Deliberately absent: I/O and clocks. `headwater-arrow` looks up the [`TopicState`] in a cluster or a backup.
 
+mod expiry;
 mod loss;
 mod search;
 #[cfg(test)]
@@ -24,6 +25,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+pub use expiry::{Expiry, Retention};
 use headwater_mirror::Origin;
 use headwater_record::{RecordId, Uuid};
 pub use loss::{Loss, LossKind, OnDataLoss};

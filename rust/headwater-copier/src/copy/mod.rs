@@ -4,6 +4,7 @@
 //! - Rounds do everything else: they find topics, copy schemas, settings and group offsets, and give the pump its
 //!   partitions. Each step can be repeated, so the next round makes up for one that has failed.
 
+mod expiry;
 pub(crate) mod groups;
 mod partition;
 mod points;

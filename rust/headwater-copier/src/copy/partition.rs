@@ -18,6 +18,7 @@ use headwater_record::TopicPartition;
 use tokio::time::Instant;
 
 use super::Context;
+use super::expiry;
 use super::points::Points;
 use super::topic::Topic;
 use crate::error::{Cause, Error, Result, Stop, stop_reason};
@@ -160,6 +161,19 @@ pub(super) async fn set_goals(
             *found = source.offsets_at(&names, time_ms).await?;
         }
     }
+    let takes_start = |name: &TopicPartition| {
+        topics.get(&*name.topic).is_some_and(|topic| topic.takes_start(name.partition))
+            && context.partition(name).is_some_and(|one| one.start.is_none())
+    };
+    let mut new_logs = Vec::new();
+    for (name, log) in &ranges {
+        if let Ok(log) = log
+            && takes_start(name)
+        {
+            new_logs.push((name, log));
+        }
+    }
+    expiry::check_start(context, &new_logs).await?;
     for (name, log) in ranges {
         let bounds = log.and_then(|log| {
             let start = offsets(&options.start, &name, &log, &mut at_times[0])?.into_iter().flatten().max();
@@ -167,14 +181,11 @@ pub(super) async fn set_goals(
             Ok((start, end, log))
         });
         let Some((start, end, log)) = job.attempted(&name.to_string(), bounds)? else { continue };
-        let Some(topic) = topics.get(&*name.topic) else { continue };
-        let has_begun = topic.mirror.partition(name.partition).is_some_and(|stored| stored.start.is_some());
-        // The start option only applies to partitions that existed when the run began, and have no copy yet.
-        let takes_start = topic.is_initial && name.partition < topic.notes.partitions && !has_begun;
+        if !topics.contains_key(&*name.topic) {
+            continue;
+        }
         let start = match start {
-            Some(start) if takes_start && context.partition(&name).is_some_and(|one| one.start.is_none()) => {
-                checked_start(context, &name, start, &log)?
-            }
+            Some(start) if takes_start(&name) => checked_start(context, &name, start, &log)?,
             _ => log.start,
         };
         // Without an end option, a job that does not follow its source ends at its recovery point.
@@ -222,6 +233,12 @@ fn checked_start(context: &Context<'_>, name: &TopicPartition, start: i64, log: 
 }
 
 impl Topic {
+    /// The start option only applies to partitions that existed when the run began, and have no copy yet.
+    fn takes_start(&self, partition: i32) -> bool {
+        let has_begun = self.mirror.partition(partition).is_some_and(|stored| stored.start.is_some());
+        self.is_initial && partition < self.notes.partitions && !has_begun
+    }
+
     /// Adds the partitions that the run does not have yet, and empties those that are to be copied again.
     pub(super) async fn add_partitions(&mut self, context: &Context<'_>) -> Result<()> {
         let mirror = Arc::new(self.mirror.clone());
