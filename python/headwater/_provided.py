@@ -16,6 +16,7 @@ MODULES = {
     "conversion": "_dataframes.conversion",
     "errors": "errors",
     "glue": "_clouds.glue",
+    "files": "_files.sending",
     "html": "_display.html",
     "kerberos": "_clouds.kerberos",
     "logins": "_clouds.logins",

@@ -250,7 +250,11 @@ impl ClientFlags {
     }
 
     pub(crate) fn producer_config(&self, options: &[(&str, &str)]) -> Result<ProducerConfig, Failure> {
-        Ok(ProducerConfig::from_pairs(self.settings(&PRODUCE_TIMEOUTS, &ProducerConfig::keys(), options))?)
+        Ok(ProducerConfig::from_pairs(self.producer_settings(options))?)
+    }
+
+    pub(crate) fn producer_settings(&self, options: &[(&str, &str)]) -> Vec<(String, String)> {
+        self.settings(&PRODUCE_TIMEOUTS, &ProducerConfig::keys(), options)
     }
 
     pub(crate) fn consumer_config(&self, options: &[(&str, &str)]) -> Result<ConsumerConfig, Failure> {

@@ -29,6 +29,9 @@ fn run_command(command: Command) -> Result<Outcome, Failure> {
         Command::Export(export) => return export.for_python().map(Outcome::Python),
         Command::Lake(lake) => return lake.for_python().map(Outcome::Python),
         Command::Sql(sql) => return sql.for_python().map(Outcome::Python),
+        Command::Tool(ToolCommand::Produce(produce)) if produce.has_files() => {
+            return produce.for_python().map(Outcome::Python);
+        }
         Command::Start(start) => {
             let server = start.prepare()?;
             session::run(server.worker_threads(), async |session| server.run(session).await)?;

@@ -103,6 +103,8 @@ mod _headwater {
     #[pymodule_export]
     use super::tables::export_plan::ExportPlan;
     #[pymodule_export]
+    use super::tables::files::{CsvTypes, FileRecords, ParquetRows, RecordFields, TextSplitter};
+    #[pymodule_export]
     use super::tables::formulas::escape_formulas;
     #[pymodule_export]
     use super::tables::inference::{Inference, sql_type_of_text, wider_sql_type};

@@ -17,7 +17,7 @@ fn empty_and_binary_lines_are_records() {
     {
         let topic = format!("t{number}");
         server.create(&topic, "1");
-        let done = server.run_with(&["produce", &topic], input).ok();
+        let done = server.run_with(&["produce", &topic, "--keep-blank-lines"], input).ok();
         let records = if count == 1 { "1 record".to_owned() } else { format!("{count} records") };
         assert_eq!(done.stderr, format!("produced {records} to `{topic}`\n"));
         let mut expected = input.to_vec();
@@ -29,11 +29,10 @@ fn empty_and_binary_lines_are_records() {
 }
 
 #[test]
-fn text_from_windows_is_read_or_refused() {
+fn text_from_windows_is_read_without_its_blank_lines() {
     let (server, _directory) = server();
     server.create("t", "1");
-    server.run_with(&["produce", "t"], "\u{feff}a\r\nb\r\n".as_bytes()).ok();
-    assert!(server.run_with(&["produce", "t"], b"\xff\xfec\0\r\0\n\0").stderr.contains("UTF-16"));
+    server.run_with(&["produce", "t"], "\u{feff}a\r\n\r\nb\r\n".as_bytes()).ok();
     assert_eq!(server.run(&["consume", "t"]).ok().stdout, b"a\nb\n");
 }
 
