@@ -45,7 +45,7 @@ def test_a_table_is_no_longer_published_after_its_identity_gets_a_generated_colu
     source = PostgresSource(url=pg.url, tables=["t"])
     pipeline.run(source)
     pg(f"alter table t add {TWICE} virtual")
-    with pytest.raises(PipelineError, match="generated column `twice`.*removed from the publication"):
+    with pytest.raises(PipelineError, match=r"generated column `twice`.*removed from the publication"):
         pipeline.run(source)
     assert pg("update t set id = 2 returning twice") == [(4,)]
 

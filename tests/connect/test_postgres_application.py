@@ -31,7 +31,7 @@ def test_a_table_that_loses_its_identity_is_no_longer_published(pipeline, pg, ch
     pg(f"alter table t {change}")
     with pytest.raises(psycopg2.Error, match="does not have a replica identity"):
         pg("update t set id = 2")
-    with pytest.raises(PipelineError, match="`public.t` has no replica identity.*removed from the publication"):
+    with pytest.raises(PipelineError, match=r"`public\.t` has no replica identity.*removed from the publication"):
         pipeline.run(source)
     assert pg("update t set id = 2 returning id") == [(2,)]
     # That update has no event, so a repair alone must not let the pipeline continue.
