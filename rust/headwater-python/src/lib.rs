@@ -103,6 +103,8 @@ mod _headwater {
     #[pymodule_export]
     use super::tables::export_plan::ExportPlan;
     #[pymodule_export]
+    use super::tables::field_filter::FieldFilter;
+    #[pymodule_export]
     use super::tables::files::{CsvTypes, FileRecords, ParquetRows, RecordFields, TextSplitter};
     #[pymodule_export]
     use super::tables::formulas::escape_formulas;
