@@ -67,13 +67,12 @@ pub(super) fn invalid(reason: &str) -> Failure {
 /// Returns the group id and the member id of a request, if the client may read from that group.
 pub(super) fn admit<'a>(
     call: &Call,
-    parts: &Parts<'_>,
     group_id: Option<&'a str>,
     member_id: Option<&'a str>,
 ) -> Result<(&'a str, &'a str), Failure> {
     let is_valid = |id: &&str| (1..=ID_BYTES_MAX).contains(&id.len());
     let group_id = group_id.filter(is_valid).ok_or_else(|| invalid("the group id is missing or too long"))?;
-    super::admit(call, &parts.cluster.controller.image(), Operation::Read, group_id)?;
+    super::admit(call, Operation::Read, group_id)?;
     Ok((group_id, member_id.filter(is_valid).ok_or_else(|| invalid("the member id is missing or too long"))?))
 }
 

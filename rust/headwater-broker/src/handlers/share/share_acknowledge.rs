@@ -33,7 +33,7 @@ pub(crate) async fn handle(call: Call, request: ShareAcknowledgeRequest, parts: 
             }
         }
     }
-    let member = admit(&call, parts, request.group_id.as_deref(), request.member_id.as_deref());
+    let member = admit(&call, request.group_id.as_deref(), request.member_id.as_deref());
     let begun = member.and_then(|member| match request.share_session_epoch {
         0 => Err((ErrorCode::InvalidShareSessionEpoch, Some("only ShareFetch opens a session".to_owned()))),
         epoch => Exchange::begin(&call, parts, member, epoch, request.is_renew_ack, received),

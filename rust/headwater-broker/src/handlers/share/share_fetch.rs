@@ -114,7 +114,7 @@ pub(crate) async fn handle(mut call: Call, request: ShareFetchRequest, parts: &P
 impl Fetch {
     /// Checks the request, applies its acknowledgements, and updates the partitions of its session.
     fn begin(call: &Call, request: &ShareFetchRequest, parts: &Parts<'_>) -> Result<Fetch, Failure> {
-        let member = admit(call, parts, request.group_id.as_deref(), request.member_id.as_deref())?;
+        let member = admit(call, request.group_id.as_deref(), request.member_id.as_deref())?;
         let mut received = Received::default();
         let mut named = Vec::new();
         let epoch = request.share_session_epoch;
