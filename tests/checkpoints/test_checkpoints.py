@@ -15,7 +15,7 @@ import headwater
 import pytest
 from headwater._sources.source import TopicSource
 from headwater.errors import DataLossError, DataLossWarning
-from headwater.lake._commits.feed import Feed
+from headwater.lake._records.feed import Feed
 from support.apache_kafka import Kafka
 from support.checkpoints import COMPACTED, SITUATIONS, World, export, job, on_headwater, scan, sink, spark, write_keys
 

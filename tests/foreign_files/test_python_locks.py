@@ -10,14 +10,14 @@ from pathlib import Path
 
 import headwater
 import pytest
-from headwater.lake._stores.local import locked_directory
+from headwater.lake._stores.disk import locked_directory
 from support.waiting import until
 
 pytestmark = pytest.mark.unix("fork")
 
 HOST = """
 import os, pathlib, shutil, sys, headwater
-from headwater.lake._stores.local import locked_directory
+from headwater.lake._stores.disk import locked_directory
 data = pathlib.Path(sys.argv[1])
 data.mkdir()
 with {lock}:

@@ -14,7 +14,7 @@ from pathlib import Path
 import headwater
 import pytest
 from headwater import lake
-from headwater.lake._stores.local import locked_directory
+from headwater.lake._stores.disk import locked_directory
 from support.lakes import Lake
 from support.waiting import until
 

@@ -73,7 +73,7 @@ class Disk:
             # Rust has synced it.
             self.sync(commit.files[-1].local)
 
-        patch.setattr("headwater.lake._stores.local.sync_path", fsync)
+        patch.setattr("headwater.lake._stores.disk.sync_path", fsync)
         patch.setattr(Commit, "_finish", finish_and_sync)
 
     def restore(self, image: Image) -> None:
@@ -146,7 +146,7 @@ def test_readers_miss_no_row_without_an_atomic_exchange(
     send()
     seen = []
     monkeypatch.setattr("headwater.lake._formats.directory.CAN_EXCHANGE_PATHS", False)
-    monkeypatch.setattr("headwater.lake._stores.local.sync_path", lambda _: seen.append(visible_rows(directory, "n")))
+    monkeypatch.setattr("headwater.lake._stores.disk.sync_path", lambda _: seen.append(visible_rows(directory, "n")))
     directory.export(**options)
     counts = [len(rows) for rows in seen if rows is not None]
     assert (None in seen, counts, counts[0]) == (True, sorted(counts), 1)
@@ -250,7 +250,7 @@ def test_readers_round_no_value_while_a_column_widens(directory: Lake, monkeypat
     directory.send([{"amount": 1}] * 2, days=[0, 1])
     directory.export(partition_by="__timestamp")
     directory.send([{"amount": 19.99}] * 2, days=[1, 2])
-    monkeypatch.setattr("headwater.lake._stores.local.sync_path", read_as_after_a_kill)
+    monkeypatch.setattr("headwater.lake._stores.disk.sync_path", read_as_after_a_kill)
     directory.export()
     assert seen == {1, 19.99}
 

@@ -13,11 +13,9 @@ from headwater.lake._commits.decision import (
     CutFound,
     Event,
     Fail,
-    FileMissing,
     FindCut,
     Load,
     Loaded,
-    Prune,
     Retype,
     Retyped,
     Started,
@@ -113,12 +111,8 @@ def test_a_table_that_began_without_types_is_not_retyped() -> None:
     assert step_after(NEW, Committed(), DONE, course=replace(COURSE, must_retype=True)) == Stop()
 
 
-def test_a_missing_file_is_removed() -> None:
-    assert step_after(BEHIND, FileMissing(ERROR)) == Prune()
-
-
-@pytest.mark.parametrize("failure", [Conflict(ERROR), FileMissing(ERROR)])
-def test_an_export_only_gives_up_if_the_table_does_not_advance(failure: Event) -> None:
+def test_an_export_only_gives_up_if_the_table_does_not_advance() -> None:
+    failure = Conflict(ERROR)
     attempts = [BEHIND, failure] * (CONFLICTS_MAX - 1)
     assert step_after(*attempts, BEHIND, failure) == Fail(ERROR)
     assert step_after(*attempts, replace(BEHIND, offsets={0: 1, 1: 0}), failure) != Fail(ERROR)

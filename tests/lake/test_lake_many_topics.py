@@ -20,7 +20,7 @@ from headwater._process.platforms import open_files
 from headwater.errors import BrokerError, DataLossError, MisuseError
 from headwater.lake._commits.transfer import Transfer
 from headwater.lake._formats.locations import table_of_topic
-from headwater.lake._workers.many_topics import IDLE_TABLES_MAX, ROUNDS_MAX
+from headwater.lake._workers.worker import IDLE_TABLES_MAX, ROUNDS_MAX
 from pyiceberg.catalog.sql import SqlCatalog
 from support.server import QUICK_GROUPS, open_files_limit
 from support.waiting import until
@@ -157,7 +157,7 @@ def test_a_topic_without_a_leader_does_not_delay_the_others(tmp_path: Path) -> N
 def test_a_full_commit_does_not_wait_for_the_interval(
     broker: headwater.Broker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("headwater.lake._workers.many_topics.LAG_SECONDS", 0.05)
+    monkeypatch.setattr("headwater.lake._workers.worker.LOOKUP_SECONDS_MAX", 0.05)
     send(broker, "a", "b")
     with lake.Exporter("*", broker, tmp_path, commit_interval="1h", commit_records=2) as exporter:
         exporter.catch_up()

@@ -12,7 +12,7 @@ import pyarrow.parquet as pq
 import pytest
 from headwater import lake
 from headwater.errors import CorruptRecordError
-from headwater.lake._commits import feed
+from headwater.lake._records import feed
 from support.lakes import Lake
 
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")

@@ -7,7 +7,7 @@ from dataclasses import dataclass, fields
 import pytest
 from headwater._clients.read_options import ReadOptions, TableOptions
 from headwater.errors import MisuseError
-from headwater.lake._commits.feed import Feed
+from headwater.lake._records.plans import Plans
 from headwater.lake._state import reading
 from headwater.lake._state.reading import Reading
 from support.lakes import Lake
@@ -41,8 +41,8 @@ def test_a_new_option_reaches_the_engine(directory: Lake, monkeypatch: pytest.Mo
     class NextOptions(ReadOptions):
         new: int = 0
 
-    monkeypatch.setattr("headwater.lake._commits.feed.ExportPlan", lambda _topic, _cluster, options, **_: options)
-    assert Feed(directory.topic, directory.target, NextOptions(new=7)).bounds().new == 7
+    monkeypatch.setattr("headwater.lake._records.plans.ExportPlan", lambda _topic, _cluster, options, **_: options)
+    assert Plans(directory.topic, directory.target, NextOptions(new=7)).bounds().new == 7
 
 
 def test_dead_letters_on_a_table_of_bytes_are_reported_once(directory: Lake) -> None:

@@ -24,7 +24,7 @@ from headwater.errors import BrokerError, MisuseError, QueryError, StorageError
 from headwater.lake._commits.merge import merge_files
 from headwater.lake._formats.detection import open_existing
 from headwater.lake._formats.locations import table_of_topic
-from headwater.lake._readers import table_source
+from headwater.lake._readers import pinned_files
 from headwater.lake._tables.data_files import Encoding
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import AWKWARD_TEXTS, DAY_MS, MARCH_1_MS, Lake
@@ -78,13 +78,13 @@ OPTIONS: list[dict[str, Any]] = [
 def own_reads(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The files that scans have read, instead of leaving them to DuckDB."""
     paths = []
-    read = table_source.read
+    read = pinned_files.read
 
     def noted(table: Any, file: Any, *arguments: Any, **options: Any) -> Any:
         paths.append(file.path)
         return read(table, file, *arguments, **options)
 
-    monkeypatch.setattr(table_source, "read", noted)
+    monkeypatch.setattr(pinned_files, "read", noted)
     return paths
 
 
@@ -334,7 +334,7 @@ def test_a_scan_continues_in_merged_files(local: Lake, monkeypatch: pytest.Monke
         local.send(values, days=[0, 0, 1])
         local.export(partition_by=partition_by, **options)
 
-    monkeypatch.setattr("headwater.lake._tables.data_files.READ_ROWS_MAX", 2)
+    monkeypatch.setattr("headwater.lake._tables.stored_rows.READ_ROWS_MAX", 2)
     for count in (3, 9, 6, 3):
         export(count)
     local.send(2)

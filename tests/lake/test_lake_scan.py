@@ -93,7 +93,7 @@ def test_mistakes(directory: Lake) -> None:
 
 
 def test_new_columns_do_not_make_large_batches_of_old_files(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.lake._tables.data_files.NULL_BYTES_MAX", 100_000)
+    monkeypatch.setattr("headwater.lake._tables.stored_rows.NULL_BYTES_MAX", 100_000)
     directory.send([{}] * 200)
     directory.export()
     directory.send([{f"f{at}": 1 for at in range(250)}])

@@ -112,7 +112,7 @@ def test_an_unusable_path_is_a_storage_error(broker: headwater.Broker, filled: s
 def test_a_failed_sync_is_a_storage_error(
     broker: headwater.Broker, filled: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("headwater.lake._stores.local.sync_path", lambda _: sync_path(tmp_path / "missing"))
+    monkeypatch.setattr("headwater.lake._stores.disk.sync_path", lambda _: sync_path(tmp_path / "missing"))
     with pytest.raises(headwater.errors.StorageError, match=r"cannot access `.*missing`") as raised:
         headwater.export(filled, broker, tmp_path / "table")
     assert isinstance(raised.value.__cause__, FileNotFoundError)

@@ -23,7 +23,7 @@ import pytest
 from headwater import copies, lake
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.detection import open_table, store_at
-from headwater.lake._stores import local as stores
+from headwater.lake._stores import disk, local
 from headwater.lake._stores.bucket import BucketStore
 from support import TESTS
 from support.lakes import FORMATS, Lake
@@ -210,9 +210,9 @@ def kill_at(step: int, patch: pytest.MonkeyPatch) -> None:
 
     reads = ("download", "names", "paths")
     patch.setattr(BucketStore, "_call", after(BucketStore._call, lambda _, call, *__: call.__name__ not in reads))
-    patch.setattr(stores, "rename", after(stores.rename))
+    patch.setattr(disk, "rename", after(disk.rename))
     patch.setattr(os, "link", after(os.link))
-    patch.setattr(stores, "_write_in_place", write_halves)
+    patch.setattr(local, "_write_in_place", write_halves)
     patch.setattr(shutil, "copyfile", lambda source, target: write_halves(target, source.read_bytes()))
 
 

@@ -12,7 +12,7 @@ import headwater
 import pytest
 from headwater._process.commands import as_flag
 from headwater.errors import HeadwaterError
-from headwater.lake._tables.table import log
+from headwater.lake._messages import log
 
 pytestmark = pytest.mark.unix("a pseudo-terminal")
 

@@ -165,7 +165,7 @@ def test_a_kill_during_the_migration_loses_nothing(tmp_path: Path, format: str, 
             images.append(shutil.copytree(table.to, tmp_path / f"image-{uuid4()}"))
 
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr("headwater.lake._stores.local.sync_path", save_image)
+            patch.setattr("headwater.lake._stores.disk.sync_path", save_image)
             headwater.export(table.topic, broker, table.to)
         versions = set()
         for image in images:

@@ -18,7 +18,7 @@ from typing import Any
 from urllib.request import urlopen
 
 import requests
-from headwater.lake._stores.local import locked_directory
+from headwater.lake._stores.disk import locked_directory
 
 from support import REPOSITORY
 from support.services import Service

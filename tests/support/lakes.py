@@ -2,22 +2,27 @@
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import time
 from collections.abc import Callable, Iterable
 from contextlib import nullcontext
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 from unittest.mock import patch
+from urllib.parse import unquote
 from urllib.request import urlopen
 
 import deltalake
 import duckdb
+import fastavro
 import headwater
 import polars as pl
 import pyarrow as pa
 import pyarrow.dataset as ds
+import pyarrow.parquet as pq
 from headwater import lake
 from headwater.lake._tables.data_files import Commit
 from pyarrow.fs import S3FileSystem
@@ -50,6 +55,19 @@ AWKWARD_TEXTS = [
 def today() -> int:
     """Returns the current day for `Lake.send`."""
     return (time.time_ns() // 1_000_000 - MARCH_1_MS) // DAY_MS
+
+
+def stored_bytes(folder: str | Path) -> bytes:
+    """Returns the names and the contents of all files in a folder, and what their compression hides."""
+    parts = []
+    for path in Path(folder).rglob("*"):
+        content = path.read_bytes() if path.is_file() else b""
+        parts += [unquote(str(path)).encode(), content]
+        if content.startswith(b"PAR1"):
+            parts.append(str(pq.ParquetFile(io.BytesIO(content)).read().to_pylist()).encode())
+        elif content.startswith(b"Obj"):
+            parts.append(str(list(fastavro.reader(io.BytesIO(content)))).encode())
+    return b"\n".join(parts)
 
 
 class Minio(Service):

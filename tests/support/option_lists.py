@@ -1,7 +1,7 @@
-"""Writes the lists of read options that type checkers need. `make fix` runs this, and a test checks the result.
+"""Writes the lists of options that type checkers need. `make fix` runs this, and a test checks the result.
 
 Python cannot derive keyword arguments from a dataclass in a way that a type checker follows, so these lists are copies
-of `ReadOptions`.
+of `ReadOptions` and `WriteOptions`.
 """
 
 from __future__ import annotations
@@ -12,9 +12,12 @@ from pathlib import Path
 from typing import Any
 
 from headwater._clients.read_options import Reader, ReadOptions
+from headwater.lake._options import WriteOptions
 
 PACKAGE = Path(__file__).parents[2] / "python/headwater"
 _BEGIN = "# `make fix` writes the following from `ReadOptions`.\n"
+_BEGIN_EXPORT = "# `make fix` writes the following from `WriteOptions`.\n"
+_BEGIN_SINK = "# `make fix` writes the following from `WriteOptions` and `ReadOptions`.\n"
 _END = "# End of what `make fix` writes.\n"
 # Each has the options of these readers, and inherits those of the one before it.
 _TYPED_DICTS = {
@@ -38,7 +41,7 @@ def _default(option: Field[Any]) -> str:
 
 
 def _annotation(option: Field[Any]) -> str:
-    kind = option.metadata["public_type"] or option.type
+    kind = option.metadata.get("public_type") or option.type
     return f"{option.name}: {kind}".replace("'", '"')
 
 
@@ -52,9 +55,15 @@ def _typed_dicts() -> str:
     return "".join(classes)
 
 
+def _export_options() -> str:
+    lines = "".join(f"    {_annotation(option)}\n" for option in fields(WriteOptions))
+    return f"class ExportOptions(TableOptions, total=False):\n{lines}\n\n"
+
+
 def _settings_of_lake_sink() -> str:
     lines = []
-    for option in _taken_by(Reader.LAKE_SINK):
+    own = [option for option in fields(WriteOptions) if option.metadata.get("is_for_sinks", True)]
+    for option in [*own, *_taken_by(Reader.LAKE_SINK)]:
         # Settings are checked against their annotations, and a file has only lists and dicts.
         annotation = _annotation(option).replace("Sequence[", "list[").replace("Mapping[", "dict[")
         default = _default(option) if option.repr else f"field(default={_default(option)}, repr=False)"
@@ -84,7 +93,8 @@ def current_texts() -> list[tuple[Path, str]]:
     )
     return [
         _replaced("_clients/read_options.py", _BEGIN, _typed_dicts(), _END),
-        _replaced("connect/_lake.py", _BEGIN, _settings_of_lake_sink(), f"    {_END}"),
+        _replaced("lake/_options.py", _BEGIN_EXPORT, _export_options(), _END),
+        _replaced("connect/_lake.py", _BEGIN_SINK, _settings_of_lake_sink(), f"    {_END}"),
         _replaced("_headwater.pyi", poll_arrow, _parameters_of_poll(), "    ) -> "),
     ]
 

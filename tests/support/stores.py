@@ -26,7 +26,7 @@ from xml.sax.saxutils import escape
 
 import pytest
 from headwater._headwater import FolderLock, prepare_secrets
-from headwater.lake._stores import local as local_store
+from headwater.lake._stores import disk
 
 from support import REPOSITORY
 from support.services import Service, program
@@ -281,7 +281,7 @@ def _bare(patch: pytest.MonkeyPatch, folder: Path) -> Iterator[str]:
     """Only creates, overwrites and deletes files."""
     _remove(patch, folder, errno.ENOSYS, os, "link", "rename", "replace")
     _remove(patch, folder, errno.ENOLCK, FolderLock, "try_acquire")
-    _remove(patch, folder, errno.EINVAL, local_store, "sync_path")
+    _remove(patch, folder, errno.EINVAL, disk, "sync_path")
     yield str(folder)
 
 

@@ -22,7 +22,7 @@ from headwater._sources.names import DECODED
 from headwater._sources.pushdown import Where
 from headwater._sources.source import TopicSource
 from headwater.errors import CorruptRecordError, DataLossWarning, MisuseError
-from headwater.lake._commits.feed import Feed
+from headwater.lake._records.feed import Feed
 from support.waiting import until
 
 pytestmark = pytest.mark.strict_warnings

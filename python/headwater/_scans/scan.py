@@ -358,10 +358,10 @@ def _open(topic: str, cluster: Any, options: ReadOptions) -> Source:
             )
         require("pyarrow", "lake")
         from headwater.lake._readers.lakes import Lake, warn_of_missing_table
-        from headwater.lake._readers.table_source import TableSource
+        from headwater.lake._readers.table_source import open_table_source
 
         if table := Lake(options.lake, options.catalog, options.storage_options).table_of(topic):
-            return TableSource(topic, cluster, replace(options, lake=table))
+            return open_table_source(topic, cluster, replace(options, lake=table))
         warn_of_missing_table(topic)
         options = replace(options, lake=None, catalog=None)
     if options.catalog is not None:

@@ -43,15 +43,15 @@ class LakeSink(Connector):
 
     topic: str
     to: str | os.PathLike[str]
+    commit_interval: Duration = "1m"
+    # `make fix` writes the following from `WriteOptions` and `ReadOptions`.
     format: Format | None = None
     partition_by: str | list[str] | None = None
     group: str | None = None
-    commit_interval: Duration = "1m"
     commit_records: int | None = None
     merge: bool = False
     retention: Duration | None = None
     zstd_level: int = 1
-    # `make fix` writes the following from `ReadOptions`.
     columns: list[str] | None = None
     include_metadata: bool | None = None
     start: Position | None = None
@@ -137,7 +137,7 @@ def _export(
         counted = progress
 
     exporter = lake.Exporter(cluster=clients.cluster, config=clients.for_scans, **sink._exporter_arguments())
-    transfer = Transfer(exporter._settings, send_dead_letters, report, worker.warn)
+    transfer = Transfer(sink.topic, exporter._settings, send_dead_letters, report, worker.warn)
     while await_topic(worker, sink.topic):
         transfer.catch_up(is_following=True)
         report()

@@ -11,8 +11,8 @@ from typing import Any
 from headwater._process.commands import cluster_to_read, with_flags
 from headwater.errors import BrokerError, HeadwaterError
 from headwater.lake._exporter import Exporter
-from headwater.lake._progress import Progress
-from headwater.lake._tables.table import log
+from headwater.lake._messages import log
+from headwater.lake._progress import COUNTS, Progress
 
 WARNINGS_MAX = 100
 
@@ -93,8 +93,7 @@ def main(
 
 
 def _summary(progress: Progress) -> dict[str, Any]:
-    counts = ("records", "commits", "files", "bytes_written", "lag", "dead_letters", "bad_rows")
-    summary = {name: getattr(progress, name) for name in counts}
+    summary = {name: getattr(progress, name) for name in COUNTS}
     if progress.end_offsets:
         summary["end_offsets"] = progress.end_offsets.text
     if progress.topics:

@@ -2,32 +2,18 @@
 
 from __future__ import annotations
 
-import os
-from collections.abc import Callable, Collection, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Collection
 from typing import Unpack
 
 from headwater._arguments.durations import Duration, seconds
-from headwater._clients.read_options import ReadOptions, TableOptions, accepts
 from headwater._clients.types import ClusterOrFiles
-from headwater._headwater import ReaderGroup, SchemaCache, is_backup, wait_for_own_records
-from headwater._runtime.checkpoints import check_on_data_loss
-from headwater._runtime.clients import Clients
+from headwater._headwater import wait_for_own_records
 from headwater._runtime.runnable import Runnable
-from headwater.errors import MisuseError
-from headwater.lake._commits.feed import Feed
-from headwater.lake._commits.retention import DAY_SECONDS
-from headwater.lake._commits.transfer import Settings
 from headwater.lake._formats.detection import Location
+from headwater.lake._options import ExportOptions, Settings, accepts_export_options
 from headwater.lake._progress import Progress
-from headwater.lake._state.partitioning import parse_partition_by
-from headwater.lake._tables.data_files import Encoding
-from headwater.lake._tables.table import Format
-from headwater.lake._workers.many_topics import ManyTopicsWorker
-from headwater.lake._workers.one_topic import OneTopicWorker
-from headwater.lake._workers.worker import ExportWorker, RunOptions
-
-_ORDER_HINT = "pass the topic, the cluster, and then the directory"
+from headwater.lake._workers.selection import Selection
+from headwater.lake._workers.worker import ExportWorker
 
 
 class Exporter(Runnable[ExportWorker, Progress]):
@@ -45,88 +31,20 @@ class Exporter(Runnable[ExportWorker, Progress]):
         commit_interval: the time between two commits of `run` and `start`.
     """
 
-    @accepts(TableOptions)
+    @accepts_export_options
     def __init__(
         self,
         topic: str | Collection[str],
         cluster: ClusterOrFiles,
         to: Location,
         *,
-        exclude: str | Collection[str] = (),
-        format: Format | None = None,
-        partition_by: str | Sequence[str] | None = None,
-        overwrite: bool = False,
-        retype: bool = False,
-        dead_letters: str | None = None,
-        group: str | None = None,
-        hold_retention: bool = False,
         commit_interval: Duration = "1m",
-        commit_records: int | None = None,
-        merge: bool = False,
-        retention: Duration | None = None,
-        zstd_level: int = 1,
-        **options: Unpack[TableOptions],
+        **options: Unpack[ExportOptions],
     ) -> None:
-        self._include = _names("topic", topic)
-        self._exclude = _names("exclude", exclude)
-        self._has_many = not isinstance(topic, str) or "*" in topic
-        if not isinstance(to, str | os.PathLike):
-            raise MisuseError("`to` has the wrong type", hint=_ORDER_HINT)
-        read = ReadOptions.of(options)
-        if read.catalog is None and os.fspath(to).lower().endswith((".csv", ".json", ".jsonl")):
-            raise MisuseError(
-                f"an export writes a directory of Parquet files, but `{to}` is the name of a text file",
-                hint="SQL writes such a file: `headwater sql QUERY --to FILE`, or `COPY (QUERY) TO 'FILE'` in Python",
-            )
-        super().__init__(", ".join(self._include))
-        is_offline = isinstance(cluster, os.PathLike) or is_backup(cluster)
-        for name, is_wrong, problem in [
-            ("topic", not self._include, "must have at least one name or pattern"),
-            ("exclude", self._exclude and not self._has_many, "needs a pattern or several topics"),
-            ("commit_records", commit_records is not None and not commit_records >= 1, "must be at least 1"),
-            ("zstd_level", zstd_level not in range(1, 23), "must be a number from 1 to 22"),
-            ("retype", retype and overwrite, "does not apply together with `overwrite`"),
-            ("bad_rows", dead_letters and read.bad_rows, "does not apply together with `dead_letters`"),
-            ("dead_letters", dead_letters in (*self._include, ""), "must name another topic than the exported one"),
-            ("dead_letters", dead_letters and is_offline, "needs a running broker"),
-            ("group", not isinstance(group, str | None), "must be the name of a group"),
-            ("group", group and is_offline, "needs a running broker"),
-            ("hold_retention", hold_retention and is_offline, "needs a running broker"),
-            ("hold_retention", hold_retention and read.end is not None, "would keep the records after `end` forever"),
-            ("hold_retention", hold_retention and read.partitions, "would keep the other `partitions` forever"),
-        ]:
-            if is_wrong:
-                mentioned = dict.fromkeys([name, "dead_letters", "overwrite", "end", "partitions"])
-                raise MisuseError(f"`{name}` {problem}", arguments=mentioned)
-        if group is not None:
-            ReaderGroup.check_name(group, bool(hold_retention))
-        check_on_data_loss(read.on_data_loss)
-        clients = Clients(cluster, read.config)  # type: ignore[arg-type]
-        self._options = RunOptions(
-            clients=clients,
-            is_offline=is_offline,
-            commit_seconds=seconds("commit_interval", commit_interval, 0.001),
-            dead_letters=dead_letters,
-            group=group,
-            hold_retention=bool(hold_retention),
-        )
-        self._settings = Settings(
-            topic=self._label,
-            cluster=cluster,
-            to=to,
-            format=format,
-            options=replace(read, config=clients.for_scans),
-            schemas=SchemaCache(read.schema_registry, keeps_own=False),
-            partition_by=parse_partition_by(partition_by),
-            overwrite=overwrite,
-            retype=retype,
-            commit_records=commit_records,
-            merge=merge,
-            encoding=Encoding(zstd_level, read.threads),
-            retention_seconds=None if retention is None else seconds("retention", retention, DAY_SECONDS),
-        )
-        if self._has_many:
-            _check_fits_many_topics(self._settings)
+        self._settings = Settings.of(cluster, to, options)
+        self._selection = Selection(topic, self._settings)
+        self._commit_seconds = seconds("commit_interval", commit_interval, 0.001)
+        super().__init__(str(self._selection))
 
     @property
     def progress(self) -> Progress:
@@ -155,59 +73,26 @@ class Exporter(Runnable[ExportWorker, Progress]):
         return reached
 
     def _wait_for_own_records(self) -> None:
-        if not self._options.is_offline:
-            wait_for_own_records(self._include, self._settings.cluster, self._settings.options.config, self._exclude)
+        settings = self._settings
+        if not settings.is_offline:
+            wait_for_own_records(
+                self._selection.include, settings.cluster, settings.read.config, self._selection.exclude
+            )
 
     def _create_workers(self) -> list[ExportWorker]:
         settings = self._workers[0].next_settings() if self._workers else self._settings
-        if self._has_many:
-            return [ManyTopicsWorker(settings, self._options, self._include, self._exclude)]
-        return [OneTopicWorker(settings, self._options)]
+        return [ExportWorker(self._selection, settings, self._commit_seconds)]
 
 
-def _names(argument: str, given: object) -> list[str]:
-    names = [given] if isinstance(given, str) else given
-    if not isinstance(names, Collection) or not all(isinstance(name, str) for name in names):
-        raise MisuseError(f"`{argument}` has the wrong type", hint=_ORDER_HINT if argument == "topic" else None)
-    return list(names)
-
-
-def _check_fits_many_topics(settings: Settings) -> None:
-    """Rejects the arguments that only make sense for one table."""
-    for name, is_given in [("overwrite", settings.overwrite), ("retype", settings.retype)]:
-        if is_given:
-            raise MisuseError(
-                f"`{name}` only applies to one topic",
-                hint="export that topic to its own table, such as `lake/orders`",
-                arguments={name: None},
-            )
-    # "latest" would skip the first records of every topic that appears later.
-    start, end = Feed(settings.topic, settings.cluster, settings.options).bounds().offset_limits
-    if start not in (None, "earliest") or end not in (None, "latest"):
-        raise MisuseError("with many topics, `start` and `end` must be times", arguments={"start": None, "end": None})
-
-
-@accepts(TableOptions)
+@accepts_export_options
 def export(
     topic: str | Collection[str],
     cluster: ClusterOrFiles,
     to: Location,
     *,
-    exclude: str | Collection[str] = (),
-    format: Format | None = None,
-    partition_by: str | Sequence[str] | None = None,
-    overwrite: bool = False,
-    retype: bool = False,
-    dead_letters: str | None = None,
-    group: str | None = None,
-    hold_retention: bool = False,
-    commit_records: int | None = None,
-    merge: bool = False,
-    retention: Duration | None = None,
-    zstd_level: int = 1,
     timeout: Duration | None = None,
     progress: bool | Callable[[Progress], object] = True,
-    **options: Unpack[TableOptions],
+    **options: Unpack[ExportOptions],
 ) -> Progress:
     """Writes the records of a topic to Parquet files in the directory `to`. The next call adds only the new records.
 
@@ -279,22 +164,4 @@ def export(
         CorruptRecordError: a value does not fit its column, or is bad in another way that the table does not keep.
         StorageError: the table cannot be read or written.
     """
-    exporter = Exporter(
-        topic,
-        cluster,
-        to,
-        exclude=exclude,
-        format=format,
-        partition_by=partition_by,
-        overwrite=overwrite,
-        retype=retype,
-        dead_letters=dead_letters,
-        group=group,
-        hold_retention=hold_retention,
-        commit_records=commit_records,
-        merge=merge,
-        retention=retention,
-        zstd_level=zstd_level,
-        **options,
-    )
-    return exporter.catch_up(timeout=timeout, progress=progress)
+    return Exporter(topic, cluster, to, **options).catch_up(timeout=timeout, progress=progress)

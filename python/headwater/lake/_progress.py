@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from typing import Any
 
 from headwater._clients.types import Offsets
 from headwater._display import html
+
+COUNTS = ("records", "commits", "files", "bytes_written", "lag", "dead_letters", "bad_rows")
 
 
 @dataclass(frozen=True)
@@ -79,14 +82,5 @@ class Progress:
 
 def total(parts: Sequence[Progress]) -> Progress:
     """Returns the sums of the counts and of the known lags, and the first long wait."""
-    return Progress(
-        records=sum(part.records for part in parts),
-        commits=sum(part.commits for part in parts),
-        files=sum(part.files for part in parts),
-        bytes_written=sum(part.bytes_written for part in parts),
-        lag=sum(part.lag or 0 for part in parts),
-        uncommitted=sum(part.uncommitted for part in parts),
-        dead_letters=sum(part.dead_letters for part in parts),
-        bad_rows=sum(part.bad_rows for part in parts),
-        blocked_by=next((part.blocked_by for part in parts if part.blocked_by), None),
-    )
+    sums: dict[str, Any] = {name: sum(getattr(part, name) or 0 for part in parts) for name in (*COUNTS, "uncommitted")}
+    return Progress(**sums, blocked_by=next((part.blocked_by for part in parts if part.blocked_by), None))

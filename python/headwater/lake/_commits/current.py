@@ -15,16 +15,15 @@ from functools import reduce
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headwater._headwater import Plan, TableColumns, TableRows
+from headwater._headwater import ExportPlan, TableRows
 from headwater._process.user_warnings import warn
-from headwater._runtime.waits import sleep
-from headwater._sources.changes import IS_DELETED, KEY, Changes, mark_bad_records, row_numbers
-from headwater._sources.names import ACTION, IS_TOMBSTONE, SOURCE_TIME
+from headwater._sources.changes import IS_DELETED, KEEP_BAD_ROWS, KEY, Changes, mark_bad_records, row_numbers
+from headwater._sources.names import ACTION, IS_TOMBSTONE, SOURCE_TIME, VALUE_ERRORS
 from headwater._sources.order import Order
-from headwater.lake._commits.kinds import NewRecords
 from headwater.lake._errors import TooManyChangesError
 from headwater.lake._state.state import Current, State
-from headwater.lake._tables.data_files import Commit, read_listed
+from headwater.lake._tables.data_files import Commit
+from headwater.lake._tables.stored_rows import Readers
 from headwater.lake._tables.table import DataFile, Table
 
 CHANGES_BYTES_MAX = 96 << 20
@@ -32,11 +31,15 @@ CHANGES_BYTES_MAX = 96 << 20
 COMPARED_ROWS_MIN = 1_000_000
 
 
-def with_bad_records(rows: TableRows, records: Plan, hint: str | None) -> TableRows:
-    """Marks the rows that cannot be applied to the table as bad. With a `hint`, it raises an error for the first."""
-    batch = pa.record_batch(rows)
-    marked = mark_bad_records(batch, records, hint)
-    return rows if marked is batch else TableRows(marked)
+def changes_of(records: ExportPlan, state: State, *, has_dead_letters: bool) -> Iterator[TableRows]:
+    """Yields the rows of the records. One that cannot be applied is marked as bad, or is an error."""
+    may_store_bad = not state.reading.leaves_out_fields
+    keeps_bad = has_dead_letters or (may_store_bad and state.reading.bad_rows == "column")
+    hint = "name a topic for such records as `dead_letters`" + (f"; {KEEP_BAD_ROWS}" if may_store_bad else "")
+    for rows in records.batches(with_records=has_dead_letters or VALUE_ERRORS[1] in state.fields.names):
+        batch = pa.record_batch(rows)
+        marked = mark_bad_records(batch, records, None if keeps_bad else hint)
+        yield rows if marked is batch else TableRows(marked)
 
 
 class Upsert:
@@ -51,22 +54,24 @@ class Upsert:
         has_values: whether any record was not a tombstone.
     """
 
-    def __init__(self, table: Table, records: NewRecords) -> None:
-        """Reads the records. Raises `TooManyChangesError` if a commit with fewer records is needed."""
-        state = records.after
-        plan = records.plan
+    def __init__(
+        self, table: Table, plan: ExportPlan, rows: Iterable[TableRows], state: State, *, is_last: bool
+    ) -> None:
+        """Reads the `rows` of a plan. Raises `TooManyChangesError` if a commit with fewer records is needed.
+
+        `is_last` says that no further commit of this run brings later records.
+        """
         self.bad_rows = 0
         self.has_values = False
         self._table = table
-        self._fields = state.fields
         assert state.current is not None
         self._applied_truncations = list(state.current.truncations)
 
         partition_count = max(state.offsets, default=0) + 1
-        order = Order(state.topic, partition_count, records.on_unknown_order, warn)
+        order = Order(state.topic, partition_count, plan.options.on_unknown_order, warn)
         self._changes = Changes(plan, order, self._applied_truncations, state.current.has_key_schemas)
-        self._add_records(records.rows, state)
-        if records.is_last:
+        self._add_records(rows, state)
+        if is_last:
             self._changes.check_compaction("the next export adds them")
 
         truncations = sorted(self._changes.truncations.values())
@@ -123,13 +128,13 @@ class Upsert:
         """Yields the rows of the new files, and adds the files that they replace to `commit.removed`."""
         completed_keys = []
         for file in sorted(self._table.files(), key=lambda file: file.path):
-            keep = self._rows_to_keep(file)
+            keep = self._rows_to_keep(commit.readers, file)
             if file.rows and file not in outdated and keep.false_count == 0:
                 continue
             commit.removed.append(file)
             if not file.rows:
                 continue
-            for stored in self._read(file, self._fields):
+            for stored in self._read(commit.readers, file):
                 keep_in_batch = keep[: len(stored)]
                 keep = keep[len(stored) :]
                 yield from _batches(stored.filter(keep_in_batch))
@@ -143,12 +148,12 @@ class Upsert:
         yield from self._new_rows(_without_keys(self._partial_changes, [*completed_keys, *self._stale_keys]))
         yield from self._new_rows(_without_keys(self._complete_changes, self._stale_keys))
 
-    def _rows_to_keep(self, file: DataFile) -> pa.BooleanArray:
+    def _rows_to_keep(self, readers: Readers, file: DataFile) -> pa.BooleanArray:
         """Marks the rows of a file that no change replaces, deletes or truncates."""
         if not len(self._changed_keys) and not self._has_new_truncation:
             return pa.repeat(True, file.rows)
         keep = [pa.array([], pa.bool_())]
-        for stored in _in_large_groups(self._read(file, self._compared_columns())):
+        for stored in _in_large_groups(self._read(readers, file, self._compared_columns())):
             keys = self._keys_of(stored)
             if self._stores_canonical_keys:
                 self._changes.check_spellings(pa.chunked_array([keys, self._changed_keys]))
@@ -160,14 +165,14 @@ class Upsert:
             keep.append(pc.and_(survives, pc.or_(is_unchanged, is_newer)))
         return pa.concat_arrays(keep)
 
-    def _compared_columns(self) -> TableColumns:
+    def _compared_columns(self) -> list[str]:
         """Returns the columns that `_rows_to_keep` reads."""
         record = self.state.record
         needed = [record.key, record.partition]
         # Times only order the changes of different partitions.
         if len(self.state.offsets) > 1:
             needed += [record.timestamp, SOURCE_TIME]
-        return self._fields.without([name for name in self._fields.names if name not in needed])
+        return needed
 
     def _find_newer_rows(self, stored: pa.Table, keys: pa.Array, change_indexes: pa.Array) -> pa.Array:
         """Marks the stored rows that are newer than the change of their key, and adds their keys to `_stale_keys`.
@@ -215,10 +220,8 @@ class Upsert:
             return stored[self.state.record.key].cast(pa.large_binary()).combine_chunks()
         return self._changes.keys_of(stored)
 
-    def _read(self, file: DataFile, fields: TableColumns) -> Iterator[pa.Table]:
-        for rows in read_listed(self._table, file, self.state.schema.columns_of(fields), self.state):
-            sleep(0)
-            yield pa.table(pa.record_batch(rows.renamed(fields)))
+    def _read(self, readers: Readers, file: DataFile, names: list[str] | None = None) -> Iterator[pa.Table]:
+        return (pa.table(pa.record_batch(rows)) for rows in readers.fields(file, self.state, names))
 
     def _new_rows(self, changes: pa.Table) -> Iterator[TableRows]:
         """Converts changes to rows of the table."""

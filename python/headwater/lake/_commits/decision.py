@@ -4,8 +4,7 @@
                 ▲              ├► Retype ───────────────────────────┐
                 │              ├► FindCut ─► CutFound ─► Write ─────┤
                 │              └► Write ────────────────────────────┤
-                ├── Committed, Retyped, TooLarge, Conflict ◄────────┤
-                └── Committed ◄─ Prune ◄─ FileMissing ◄─────────────┘
+                └── Committed, Retyped, TooLarge, Conflict ◄────────┘
 
 A *round* lasts from `Started` to `Stop`. Its goal is the ends that the topic had at its first load, so a round ends
 even if records keep arriving. The table is loaded again after every attempt, so a failed commit needs no undoing.
@@ -58,7 +57,8 @@ class Loaded:
     needs_commit: bool = False
     # Whether the table does not exist yet, and its files will be on a local disk.
     is_new_and_local: bool = False
-    # Whether a commit must end at the same time in all partitions.
+    # Whether a commit must end at the same time in all partitions. A current state forgets deleted keys, so a
+    # deletion must not overtake an older row in another partition.
     cuts_by_time: bool = False
 
 
@@ -71,7 +71,7 @@ class CutFound:
 
 @dataclass(frozen=True)
 class Committed:
-    """The table has the new records, or no longer lists missing files."""
+    """The table has the new records."""
 
 
 @dataclass(frozen=True)
@@ -88,19 +88,12 @@ class TooLarge:
 
 @dataclass(frozen=True)
 class Conflict:
-    """Another writer has committed first."""
+    """Another writer has committed first, or someone has deleted a file that the commit had to read."""
 
     error: Exception
 
 
-@dataclass(frozen=True)
-class FileMissing:
-    """Someone has deleted a file that the commit had to read."""
-
-    error: Exception
-
-
-Event: TypeAlias = Started | Loaded | CutFound | Committed | Retyped | TooLarge | Conflict | FileMissing
+Event: TypeAlias = Started | Loaded | CutFound | Committed | Retyped | TooLarge | Conflict
 
 
 @dataclass(frozen=True)
@@ -134,11 +127,6 @@ class Write:
 
 
 @dataclass(frozen=True)
-class Prune:
-    """Removes the missing files from the table."""
-
-
-@dataclass(frozen=True)
 class Fail:
     """Gives up after too many failed attempts."""
 
@@ -150,7 +138,7 @@ class Stop:
     """Ends the round, because the table has reached its goal."""
 
 
-Step: TypeAlias = Load | Retype | FindCut | Write | Prune | Fail | Stop
+Step: TypeAlias = Load | Retype | FindCut | Write | Fail | Stop
 
 
 def decide(course: Course, event: Event) -> tuple[Course, Step]:
@@ -171,7 +159,7 @@ def _after(course: Course, event: Event) -> Course:
             # The next records may be larger, so leave a margin.
             records_max = max(min(event.records, course.records_max) * 3 // 4, 1)
             return replace(course, records_max=records_max, limits_first_commit=True)
-        case Conflict() | FileMissing():
+        case Conflict():
             return replace(course, failures=course.failures + 1)
         case _:
             return course
@@ -197,10 +185,8 @@ def _next_step(course: Course, event: Event) -> Step:
             return _next_change(course, event)
         case CutFound():
             return _write(course, event.ends, course.records_max)
-        case Conflict() | FileMissing() if course.failures >= CONFLICTS_MAX:
+        case Conflict() if course.failures >= CONFLICTS_MAX:
             return Fail(event.error)
-        case FileMissing():
-            return Prune()
         case _:
             return Load(is_first=isinstance(event, Started))
 

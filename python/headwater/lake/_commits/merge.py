@@ -7,17 +7,18 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
+from functools import partial
 from itertools import accumulate, groupby
 from typing import Any
 
 from headwater._runtime.waits import interruptible, watched
-from headwater.lake._commits.kinds import kind_of
 from headwater.lake._commits.retention import prune
 from headwater.lake._errors import ConflictError, MissingFileError
 from headwater.lake._formats.detection import Location, open_existing
+from headwater.lake._messages import log
 from headwater.lake._state.partitioning import Folder
 from headwater.lake._tables.data_files import FILE_BYTES_MAX, SMALL_BYTES_MAX, Encoding, committing
-from headwater.lake._tables.table import CONFLICTS_MAX, DataFile, Partition, Table, log, replaced_files
+from headwater.lake._tables.table import DataFile, Partition, Table, replaced_files
 
 # While following, a merge needs this many files, with `GROWTH_MIN` times the rows of the largest. Merging each new file
 # into the large one would rewrite the same rows at every commit.
@@ -58,32 +59,28 @@ def merge(
 
 def merge_files(table: Table, encoding: Encoding, *, only_similar: bool, has_warned: bool = False) -> int:
     """Returns the number of replaced files. `has_warned` says that this run has merged before."""
-    replaced = conflicts = 0
-    while conflicts < CONFLICTS_MAX:
-        table.refresh()
-        table.recover()
-        groups = list(_groups(table, only_similar))
-        if table.state is None or not groups:
-            return replaced
-        table.check_no_gap()
-        kind = kind_of(table.state)
-        # If every commit replaces files, a file stream already repeats rows without a merge, so there is no warning.
-        if not (table.lists_files or kind.replaces_files or has_warned):
-            has_warned = True
+    replaced = 0
+    while merged := table.change_newest(partial(_merge_once, table, encoding, only_similar=only_similar)):
+        # If every commit replaces files, a file stream already repeats rows without a merge.
+        if not (table.lists_files or replaced or has_warned or (table.state and table.state.current)):
             log.warning(_REPEATED_IN_STREAMS, table.name)
-        try:
-            with committing(table, table.state, encoding, replaces_files=kind.replaces_files) as commit:
-                while groups and sum(file.size for file in commit.files) < COMMIT_BYTES_MAX:
-                    commit.rewrite(groups.pop())
-            replaced += len(replaced_files(commit.files))
-        except MissingFileError:
-            conflicts += 1
-            if conflicts >= CONFLICTS_MAX:
-                raise
-            prune(table)
-        except ConflictError:
-            conflicts += 1
-    raise ConflictError
+        replaced += merged
+    return replaced
+
+
+def _merge_once(table: Table, encoding: Encoding, *, only_similar: bool) -> int:
+    groups = list(_groups(table, only_similar))
+    if table.state is None or not groups:
+        return 0
+    table.check_no_gap()
+    try:
+        with committing(table, table.state, encoding) as commit:
+            while groups and sum(file.size for file in commit.files) < COMMIT_BYTES_MAX:
+                commit.rewrite(groups.pop())
+    except MissingFileError:
+        prune(table)
+        raise ConflictError from None
+    return len(replaced_files(commit.files))
 
 
 def _groups(table: Table, only_similar: bool) -> Iterator[list[DataFile]]:

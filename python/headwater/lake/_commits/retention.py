@@ -9,19 +9,15 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Sequence
 from datetime import date, timedelta
 from time import time
 
-from headwater._display import html
-from headwater._runtime.checkpoints import warn_of_loss
-from headwater.errors import MisuseError
-from headwater.lake._commits.kinds import kind_of
-from headwater.lake._errors import warn
-from headwater.lake._state.state import Flaw, State
-from headwater.lake._tables.table import EPOCH, DataFile, Table, listed, log
+from headwater.lake._messages import log, warn
+from headwater.lake._options import DAY_SECONDS
+from headwater.lake._state.state import Flaw
+from headwater.lake._tables.stored_rows import describe_files, report_missing
+from headwater.lake._tables.table import EPOCH, Table
 
-DAY_SECONDS = 86_400
 # Iceberg and Delta keep the files of an expired period for this long, so that running queries can finish.
 GRACE = timedelta(days=1)
 # A larger difference between the clocks is reported.
@@ -50,24 +46,6 @@ class Expiry:
         self.first_day = EPOCH + timedelta(limit // DAY_SECONDS) if has_expired_days else None
 
 
-def check_has_periods(table: Table, state: State) -> None:
-    """Raises a `MisuseError` unless the folders of a table have one time by which they can expire."""
-    arguments = {"retention": None, "partition_by": None}
-    times = sorted({level.source for level in state.partitioning.levels if level.unit})
-    if len(times) > 1:
-        raise MisuseError(
-            f"`retention` needs one time, but the table is partitioned by `{times[0]}` and `{times[1]}`",
-            hint="export to a new table with only one of them in `partition_by`",
-            arguments=arguments,
-        )
-    if not (table.has_periods(state) if table.state else times):
-        raise MisuseError(
-            "`retention` deletes whole folders, but the table is not partitioned by a time",
-            hint="export to a new table with a time in `partition_by`",
-            arguments=arguments,
-        )
-
-
 def prune(table: Table, first_day: date | None = None, *, accepted_gap: str | None = None) -> None:
     """Removes the periods that end before `first_day`, and the missing files, from the newest version of a table."""
     table.change_newest(lambda: _prune_loaded(table, first_day, accepted_gap))
@@ -91,10 +69,10 @@ def _prune_loaded(table: Table, first_day: date | None, accepted_gap: str | None
         if table.gap != accepted_gap:
             table.check_no_gap()
         state = table.state.with_flaw(Flaw.DELETED_ROWS)
-        transaction = table.begin(state, deletes_replaced=kind_of(state).replaces_files)
+        transaction = table.begin(state, deletes_replaced=state.has_keys)
         transaction.remove(state, expired + missing)
     if expired:
-        log.info("the retention has removed %s from `%s`", _contents(table, expired), table.name)
+        log.info("the retention has removed %s from `%s`", describe_files(table, expired), table.name)
     if missing:
         report_missing(table, missing)
     if first_day:
@@ -115,14 +93,3 @@ def _delete_periods(table: Table, first_day: date) -> None:
         return days is not None and days.last < first_day
 
     store.delete_all(filter(has_expired, paths))
-
-
-def report_missing(table: Table, files: Sequence[DataFile]) -> None:
-    warn_of_loss(f"files of the table `{table.name}` were deleted; continuing without {_contents(table, files)}")
-
-
-def _contents(table: Table, files: Sequence[DataFile]) -> str:
-    rows = sum(file.rows for file in files)
-    assert table.state is not None
-    places = sorted({table.state.folder_path(file.folder).removesuffix("/") or file.path for file in files})
-    return f"{html.counted(rows, 'row')} ({listed(places)})"

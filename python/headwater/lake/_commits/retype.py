@@ -5,22 +5,22 @@ The new files, the new types and the same offsets are one commit, so a kill leav
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
-from contextlib import closing
 from dataclasses import replace
-from itertools import chain
 
-from headwater._headwater import Migration, TableRows
-from headwater._runtime.waits import sleep
-from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS
+from headwater._headwater import Migration, Retyping, TableRows
+from headwater._runtime.waits import waiting
 from headwater.errors import MisuseError
-from headwater.lake._commits.evolution import plan_retyping
-from headwater.lake._commits.feed import Feed
-from headwater.lake._commits.kinds import kind_of
+from headwater.lake._messages import listed, log
+from headwater.lake._records.bad_records import warn_about_bad_rows
+from headwater.lake._records.column_warnings import warn_about_mixed_meanings, warn_about_new_columns
+from headwater.lake._records.columns import ERROR_COLUMNS, becoming_text, changed_types, hidden_columns, with_columns
+from headwater.lake._records.feed import Feed, types_of, with_ordering_columns
 from headwater.lake._state.state import Flaw, State
-from headwater.lake._tables.columns import changed_types, check_new_columns, warn_about_bad_rows
-from headwater.lake._tables.data_files import Encoding, committing, read_listed
-from headwater.lake._tables.table import DataFile, Table, listed, log
+from headwater.lake._stores.store import SLOW_SECONDS
+from headwater.lake._tables.data_files import Encoding, committing
+from headwater.lake._tables.folders import check_levels
+from headwater.lake._tables.stored_rows import Readers, count_bad_rows
+from headwater.lake._tables.table import DataFile, Table
 
 
 def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encoding: Encoding) -> None:
@@ -32,16 +32,10 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
             arguments={"retype": None, "value_format": None},
         )
     files = sorted(table.files(), key=lambda file: (state.folder_path(file.folder), file.path))
-    bad_files = [file for file in files if _has_bad_rows(table, file, state)]
-    record_columns = [*KEY_ERRORS, *VALUE_ERRORS, state.record.headers]
-
-    def records() -> Iterator[TableRows]:
-        return chain.from_iterable(_read(table, file, state, record_columns) for file in bad_files)
-
-    kind = kind_of(state)
+    bad_files = [file for file in files if count_bad_rows(table, file, state)]
     # Another exporter may have passed the ends.
     ends = {at: max(ends[at], offset) for at, offset in state.offsets.items()}
-    after, retyping = plan_retyping(feed, table, state, ends, records)
+    after, retyping = _plan(table, feed, state, ends, bad_files)
 
     # The next records can bring a new version of their schema.
     migration = Migration(state.schema.inference, after.schema.inference)
@@ -49,32 +43,25 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     changed_columns = {path[0] for path, _, _ in changed}
     fixed = tuple(name for name in state.schema.fixed_columns if name not in changed_columns)
     after = after.with_schema(fixed_columns=fixed)
-    check_new_columns(table.state, state, after)
+    check_levels(after, is_new=False)
+    warn_about_new_columns(table.state, state, after)
 
-    def converted(file: DataFile) -> Iterator[tuple[TableRows, TableRows]]:
-        # Otherwise the traceback of an error would keep the file open, and Windows would not let a retry delete it.
-        with closing(_read(table, file, state)) as batches:
-            for rows in batches:
-                yield rows, retyping.rows(migration.rows(rows))
+    def converted(rows: TableRows) -> TableRows:
+        return retyping.rows(migration.rows(rows))
 
     def repairs_rows(file: DataFile) -> bool:
-        return any(new.count_bad() < old.count_bad() for old, new in converted(file))
-
-    def new_rows() -> Generator[TableRows]:
-        for file in files:
-            for _, rows in converted(file):
-                yield rows
+        with Readers(table) as readers:
+            return any(converted(rows).count_bad() < rows.count_bad() for rows in readers.fields(file, state))
 
     if after.fields == state.fields and not migration.affects(after.fields):
-        files = [file for file in bad_files if repairs_rows(file)]
+        files = list(filter(repairs_rows, bad_files))
     after = replace(after, flaws=after.flaws - {Flaw.BAD_ROWS})
     if not set(bad_files) <= set(files):
         after = after.with_flaw(Flaw.BAD_ROWS)
     if files or after != table.state:
-        with committing(table, after, encoding, replaces_files=kind.replaces_files) as commit:
+        with committing(table, after, encoding) as commit:
             commit.removed += files
-            with closing(new_rows()) as batches:
-                commit.append(batches)
+            commit.append(converted(rows) for file in files for rows in commit.readers.fields(file, state))
         after = commit.state_to_store()
 
     types = [f"`{'.'.join(path)}` from {old} to {new}" for path, old, new in changed]
@@ -82,21 +69,33 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     if Flaw.BAD_ROWS in after.flaws:
         problem = "the table still has bad rows, and `__value_error` or `__key_error` has their reasons"
         hint = "if a value does not fit its column, repeat this with another type in `value_schema`, such as `string`"
-        if kind.has_keys:
+        if state.has_keys:
             hint += "; a row with a bad key needs a new table"
         warn_about_bad_rows(problem, after.schema.inference, hint)
 
 
-def _has_bad_rows(table: Table, file: DataFile, state: State) -> bool:
-    errors = [name for name in (KEY_ERRORS[0], VALUE_ERRORS[0]) if name in state.fields.names]
-    return bool(errors) and any(rows.count_bad() for rows in _read(table, file, state, errors))
-
-
-def _read(table: Table, file: DataFile, state: State, names: list[str] | None = None) -> Generator[TableRows]:
-    """Yields the rows of a file with the names and types of `state.fields`, or with some of these."""
-    fields = state.fields
-    if names is not None:
-        fields = fields.without([name for name in fields.names if name not in names])
-    for rows in read_listed(table, file, state.schema.columns_of(fields), state):
-        sleep(0)
-        yield rows.renamed(fields)
+def _plan(
+    table: Table, feed: Feed, state: State, ends: dict[int, int], bad_files: list[DataFile]
+) -> tuple[State, Retyping]:
+    """Returns the state whose types hold the rows of a table, its bad records and its next ones, and the conversion."""
+    # These columns only widen as in any export, unless their type is chosen. With another type, a source of folders
+    # might no longer suit a folder, and a fixed column would round its numbers. A converted key, such as "1.5" from
+    # `1.50`, might differ from the key of its next change.
+    kept = [*state.partitioning.sources, *state.schema.fixed_columns, *([state.record.key] if state.has_keys else [])]
+    record_columns = [*ERROR_COLUMNS, state.record.headers]
+    while True:
+        records = feed.next_records(state, ends, bad_rows="column", on_data_loss="warn")
+        records = records.for_table(state.schema.inference, state.fields, kept, state.fixed_fields)
+        inferring = waiting("the inference of the columns, which reads all bad rows", after=6 * SLOW_SECONDS)
+        with inferring, Readers(table) as readers:
+            bad_rows = (rows for file in bad_files for rows in readers.fields(file, state, record_columns))
+            records = with_ordering_columns(records.with_bad_rows(bad_rows), state)
+            found = types_of(records, state, has_offsets=False)
+        retyping = records.retyping(state.fields, hidden_columns(state, found), state.has_keys)
+        # Numbers and times only become text if that type is chosen.
+        texts = [name for name in becoming_text(state.fields, retyping.columns) if name not in kept]
+        if not texts:
+            after = with_columns(state, table, found, retyping.columns)
+            warn_about_mixed_meanings(state, after, found)
+            return after, retyping
+        kept += texts

@@ -8,58 +8,37 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import date
-from functools import partial
 from typing import Any, assert_never
 
-from headwater._clients.read_options import ReadOptions
-from headwater._clients.types import ClusterOrFiles, Offsets
-from headwater._headwater import ExportPlan, Migration, SchemaCache, TableRows
+from headwater._clients.types import Offsets
+from headwater._headwater import ExportPlan, Migration, TableRows, pinned
 from headwater._runtime.checkpoints import warn_of_loss
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
-from headwater.errors import MisuseError
-from headwater.lake._commits import decision
-from headwater.lake._commits.bad_records import check_fits, naming_choices
-from headwater.lake._commits.evolution import read_next
-from headwater.lake._commits.feed import Feed
-from headwater.lake._commits.kinds import NewRecords, kind_of
+from headwater.lake._commits import checks, decision
 from headwater.lake._commits.merge import merge_files
-from headwater.lake._commits.retention import Expiry, check_has_periods, prune
+from headwater.lake._commits.retention import Expiry, prune
 from headwater.lake._commits.retype import retype
-from headwater.lake._errors import ConflictError, MissingFileError, TooManyChangesError, warn
-from headwater.lake._formats.detection import Location, open_table
+from headwater.lake._errors import ConflictError, MissingFileError, TooManyChangesError
+from headwater.lake._formats.detection import open_table
+from headwater.lake._messages import log, warn
+from headwater.lake._options import Settings, WriteOptions
 from headwater.lake._progress import Progress
-from headwater.lake._state.partitioning import Partitioning
-from headwater.lake._state.reading import check_unchanged
+from headwater.lake._records.bad_records import check_fits, naming_choices, warn_about_misfits
+from headwater.lake._records.column_warnings import warn_about_hidden_columns, warn_about_new_columns
+from headwater.lake._records.feed import Feed
+from headwater.lake._records.plans import Plans, fetching
+from headwater.lake._records.recognition import warn_if_decodable
+from headwater.lake._state.partitioning import Level, Partitioning
 from headwater.lake._state.state import State
-from headwater.lake._stores.store import SLOW_SECONDS
-from headwater.lake._tables.columns import check_new_columns, warn_about_hidden_columns, warn_about_misfits
-from headwater.lake._tables.data_files import Commit, Encoding, committing
-from headwater.lake._tables.table import DataFile, Format, Table, log
+from headwater.lake._stores.store import SLOW_SECONDS, storage_errors
+from headwater.lake._tables.data_files import Commit, committing
+from headwater.lake._tables.folders import check_levels
+from headwater.lake._tables.table import DataFile, Table
 
 COMMIT_RECORDS = 2_000_000
-
-
-@dataclass(frozen=True, repr=False)
-class Settings:
-    """See `headwater.export`. It has no `repr`, because several fields may contain passwords."""
-
-    topic: str
-    cluster: ClusterOrFiles
-    to: Location
-    format: Format | None
-    options: ReadOptions
-    # Without this cache, each commit would connect to the registry, and fetch the same schemas again.
-    schemas: SchemaCache
-    partition_by: Partitioning
-    overwrite: bool
-    retype: bool
-    commit_records: int | None
-    merge: bool
-    encoding: Encoding
-    retention_seconds: float | None
 
 
 class Transfer:
@@ -72,6 +51,7 @@ class Transfer:
 
     def __init__(
         self,
+        topic: str,
         settings: Settings,
         send_dead_letters: Callable[[list[BadRecord]], object] | None,
         on_commit: Callable[[], object],
@@ -81,21 +61,17 @@ class Transfer:
         self._settings = settings
         self._send_dead_letters = send_dead_letters
         self._on_commit = on_commit
+        self._plans = Plans(topic, settings.cluster, settings.read, settings.schemas)
         self._feed = Feed(
-            settings.topic,
-            settings.cluster,
-            settings.options,
-            schemas=settings.schemas,
-            is_export=True,
-            has_dead_letters=send_dead_letters is not None,
-            warn_of_loss=warn_of_loss,
+            self._plans, is_export=True, has_dead_letters=send_dead_letters is not None, warn_of_loss=warn_of_loss
         )
+        write = settings.write
         self._course = decision.Course(
-            records_max=int(settings.commit_records or COMMIT_RECORDS),
-            limits_first_commit=settings.commit_records is not None,
-            must_retype=settings.retype,
+            records_max=int(write.commit_records or COMMIT_RECORDS),
+            limits_first_commit=write.commit_records is not None,
+            must_retype=write.retype,
         )
-        self._must_overwrite = settings.overwrite
+        self._must_overwrite = write.overwrite
         self._table: Table | None = None
         # The state of a new table. It is looked up once, because positions such as "latest" move.
         self._initial_state: State | None = None
@@ -109,11 +85,12 @@ class Transfer:
         self._expiry = Expiry()
         self._has_merged = False
         self._has_reported_dead_letters = False
+        self._has_reported_bytes = False
         self._has_caught_up = False
 
-    def next_settings(self) -> Settings:
-        """Returns the settings of the exporter's next run, which must not overwrite or retype the table again."""
-        return replace(self._settings, overwrite=self._must_overwrite, retype=self._course.must_retype)
+    def next_options(self) -> WriteOptions:
+        """Returns the options of the exporter's next run, which must not overwrite or retype the table again."""
+        return replace(self._settings.write, overwrite=self._must_overwrite, retype=self._course.must_retype)
 
     @property
     def records_max(self) -> int:
@@ -129,27 +106,20 @@ class Transfer:
     def open(self) -> Table:
         """Returns the table, which may not exist yet."""
         settings = self._settings
-        options = settings.options
+        read = settings.read
         if self._table is None:
-            with interruptible():
-                self._table = open_table(settings.to, settings.format, options.catalog, options.storage_options)
+            with interruptible(), storage_errors():
+                self._table = open_table(settings.to, settings.write.format, read.catalog, read.storage_options)
         return self._table
 
     def close(self) -> None:
         """Frees the memory and the connections of the table. The next `catch_up` opens it again."""
         self._table = None
 
-    def has_full_commit(self) -> bool:
-        """Updates the lag, and returns whether it has reached `commit_records`."""
-        assert self._table is not None
-        with interruptible():
-            self._load(self._table)
-        return (self.progress.lag or 0) >= self.records_max
-
     def catch_up(self, *, is_following: bool) -> None:
         """Commits the records that exist now."""
         table = self.open()
-        with interruptible():
+        with interruptible(), storage_errors():
             if self._must_overwrite and table.state:
                 self._overwrite(table, is_following)
             else:
@@ -161,8 +131,8 @@ class Transfer:
             self._maintain(table, is_following)
 
     def _overwrite(self, table: Table, is_following: bool) -> None:
-        if self._settings.options.start is None:
-            self._feed.check_has_records(table)
+        if self._settings.read.start is None:
+            checks.check_has_records(self._feed, table)
         with table.overwriting() as new:
             self._run_round(new, is_following)
         self._must_overwrite = False
@@ -175,8 +145,8 @@ class Transfer:
         if day != self._pruned_for:
             prune(table, self._expiry.first_day)
             self._pruned_for = day
-        if settings.merge or kind_of(self._state).replaces_files:
-            only_similar = is_following or not settings.merge
+        if settings.write.merge or self._state.current:
+            only_similar = is_following or not settings.write.merge
             if merge_files(table, settings.encoding, only_similar=only_similar, has_warned=self._has_merged):
                 self._has_merged = True
 
@@ -193,12 +163,9 @@ class Transfer:
             case decision.Load():
                 return self._begin_round(table) if step.is_first else self._load(table)
             case decision.FindCut():
-                return decision.CutFound(self._feed.ends_at_same_time(self._state, step.goal, step.records_max))
+                return decision.CutFound(self._plans.ends_at_same_time(self._state, step.goal, step.records_max))
             case decision.Write() | decision.Retype():
                 return self._attempt(table, step)
-            case decision.Prune():
-                prune(table, self._expiry.first_day, accepted_gap=self._accepted_gap)
-                return decision.Committed()
             case decision.Fail():
                 raise step.error
             case decision.Stop():
@@ -217,7 +184,8 @@ class Transfer:
         except TooManyChangesError as error:
             return decision.TooLarge(error.records)
         except MissingFileError as error:
-            return decision.FileMissing(error)
+            prune(table, self._expiry.first_day, accepted_gap=self._accepted_gap)
+            return decision.Conflict(error)
         except ConflictError as error:
             log.warning("another writer has changed `%s`; continuing from its offsets", table.name)
             return decision.Conflict(error)
@@ -226,19 +194,35 @@ class Transfer:
         """Loads the table, and does what a round only needs once."""
         settings = self._settings
         if self._initial_state is None:
-            self._initial_state, ends = self._feed.begin(
-                table, settings.partition_by, is_following=self._course.is_following
-            )
-            self._ends = {} if settings.options.end is None else ends
+            self._initial_state = self._begin_run(table)
+        if self._initial_state.current:
+            checks.check_current_state(table, self._initial_state, settings)
         loaded = self._load(table, checks_compaction=True)
         state = self._state
-        kind_of(state).check_table(table, state, has_retention=settings.retention_seconds is not None)
         if settings.retention_seconds is not None:
             # The units of a new table depend on the types of its first records.
             if table.state or not state.partitioning.levels:
-                check_has_periods(table, state)
-            self._expiry.update(settings.retention_seconds, self._feed.time_of_source(state))
+                checks.check_has_periods(table, state)
+            with waiting("the cluster to tell its time", after=SLOW_SECONDS):
+                time_of_source = self._plans.plan(state.reading).time_of_source()
+            self._expiry.update(settings.retention_seconds, time_of_source)
         return loaded
+
+    def _begin_run(self, table: Table) -> State:
+        """Resolves the positions of the run, and returns the state of a new table."""
+        settings = self._settings
+        stored = table.state
+        is_following = self._course.is_following
+        # All plans of a run read the same snapshot of a backup.
+        self._plans.cluster = pinned(settings.cluster, settings.read.storage_options)
+        if table.can_overwrite and not is_following:
+            self._feed.restart_hint = "to delete the old rows instead, export this topic with `overwrite=True`"
+        partitioning = settings.partitioning
+        if stored and not partitioning.levels:
+            partitioning = Partitioning(tuple(Level(each.source, each.unit) for each in stored.partitioning.levels))
+        first, ends = self._feed.begin(stored, partitioning, is_following=is_following)
+        self._ends = {} if settings.read.end is None else ends
+        return first
 
     def _load(self, table: Table, *, checks_compaction: bool = False) -> decision.Loaded:
         assert self._initial_state is not None
@@ -246,7 +230,7 @@ class Transfer:
         table.recover()
         stored = table.state
         state = stored or self._initial_state
-        _check_same_rows(state, self._initial_state, self._settings.partition_by)
+        checks.check_same_rows(state, self._initial_state, self._settings.partitioning)
         state, ends = self._feed.resume(state, table.gap, self._wanted, checks_compaction=checks_compaction)
         self._state = state
         self._accepted_gap = table.gap
@@ -258,7 +242,7 @@ class Transfer:
             has_types=stored is not None and state.reading.has_had_rows,
             needs_commit=_needs_commit(table, state),
             is_new_and_local=stored is None and table.scratch is not None,
-            cuts_by_time=kind_of(state).cuts_by_time,
+            cuts_by_time=state.has_keys,
         )
 
     def _wanted(self, partition: int) -> range:
@@ -281,22 +265,8 @@ class Transfer:
             )
 
     def _write(self, table: Table, before: State, step: decision.Write) -> None:
-        kind = kind_of(before)
-        records, after = read_next(self._feed, table, before, step.ends)
-        if not self._send_dead_letters:
-            check_fits(records, after)
-        check_new_columns(table.state, before, after)
-        if not table.state:
-            if self._settings.retention_seconds is not None:
-                check_has_periods(table, after)
-            self._feed.warn_of_late_start(before)
-        elif table.state.reading.has_had_rows:
-            self._feed.warn_if_decodable(before, step.ends)
-        # Bytes are never bad, unless a record needs a key.
-        can_be_bad = after.reading.is_decoded or kind.has_keys
-        if self._send_dead_letters and not (can_be_bad or self._has_reported_dead_letters):
-            self._has_reported_dead_letters = True
-            warn("`dead_letters` has no effect, because the table has bytes", arguments={"dead_letters": None})
+        records, after = self._feed.read_next(table, before, step.ends)
+        self._check_commit(table, records, before, after)
         changed = _changed_columns(before, after)
         outdated = _outdated_files(table, before, after, changed)
         if changed and table.state:
@@ -304,18 +274,28 @@ class Transfer:
         elif changed and after.schema.inference and records.value_schema and records.value_schema.names:
             log.info("value schema: %s", records.value_schema)
 
-        settings = self._settings
-        rows = self._good_rows(records, after)
-        new = NewRecords(records, rows, outdated, before, after, settings.options.on_unknown_order, step.is_last)
+        encoding = self._settings.encoding
         first_day = self._expiry.first_day or date.min
-        begin = partial(
-            committing, table, encoding=settings.encoding, first_day=first_day, replaces_files=kind.replaces_files
-        )
-        commit = kind.commit(table, new, begin)
+        has_dead_letters = self._feed.has_dead_letters
+        if after.current:
+            # Only the current state needs pyarrow.
+            from headwater.lake._commits.current import Upsert, changes_of
+
+            rows = self._good_rows(changes_of(records, after, has_dead_letters=has_dead_letters), records, after)
+            upsert = Upsert(table, records, rows, after, is_last=step.is_last)
+            # Tombstones do not show the format.
+            state = upsert.state.with_reading(has_had_rows=before.reading.has_had_rows or upsert.has_values)
+            with committing(table, state, encoding) as commit:
+                upsert.write(commit, outdated)
+        else:
+            with committing(table, after, encoding, first_day) as commit:
+                for file in outdated:
+                    commit.rewrite([file])
+                commit.append(self._good_rows(_batches(records, with_records=has_dead_letters), records, after))
         self._count(commit, before, after)
         self._on_commit()
 
-        warn_about_misfits(after, records, commit.bad_rows, has_keys=kind.has_keys)
+        warn_about_misfits(after, records, commit.bad_rows)
         if changed and self._table and not self._table.lists_files:
             warn_about_hidden_columns(self._table.name, after)
         if commit.expired_rows and (level := after.partitioning.time_level):
@@ -324,6 +304,26 @@ class Transfer:
                 f"`retention` only keeps the days from {first_day}; older records left out: {commit.expired_rows:,}",
                 arguments={"retention": None},
             )
+
+    def _check_commit(self, table: Table, records: ExportPlan, before: State, after: State) -> None:
+        """Stops a commit that the table cannot take, and warns of what the user may not expect."""
+        if not self._send_dead_letters:
+            check_fits(records, after)
+        check_levels(after, is_new=table.state is None)
+        warn_about_new_columns(table.state, before, after)
+        if after.current:
+            checks.check_key_fields(before, after)
+        if not table.state:
+            if self._settings.retention_seconds is not None:
+                checks.check_has_periods(table, after)
+            self._feed.warn_of_late_start(before)
+        elif table.state.reading.has_had_rows and not (before.reading.value_format or self._has_reported_bytes):
+            self._has_reported_bytes = warn_if_decodable(self._plans, before, after.offsets)
+        # Bytes are never bad, unless a record needs a key.
+        can_be_bad = after.reading.is_decoded or after.has_keys
+        if self._send_dead_letters and not (can_be_bad or self._has_reported_dead_letters):
+            self._has_reported_dead_letters = True
+            warn("`dead_letters` has no effect, because the table has bytes", arguments={"dead_letters": None})
 
     def _count(self, commit: Commit, before: State, after: State) -> None:
         added = [file for file in commit.files if not file.replaces]
@@ -341,11 +341,10 @@ class Transfer:
             uncommitted=0,
         )
 
-    def _good_rows(self, records: ExportPlan, state: State) -> Iterator[TableRows]:
+    def _good_rows(self, batches: Iterator[TableRows], records: ExportPlan, state: State) -> Iterator[TableRows]:
         """Yields and counts the rows for the table, and sends the dead letters."""
-        batches = kind_of(state).batches(records, state, has_dead_letters=self._send_dead_letters is not None)
         while True:
-            with waiting(f"records of `{state.topic}`", after=SLOW_SECONDS), naming_choices(records, state):
+            with fetching(records), naming_choices(records, state):
                 rows = next(batches, None)
             if rows is None:
                 return
@@ -362,20 +361,9 @@ class Transfer:
                 yield rows
 
 
-def _check_same_rows(state: State, initial: State, partition_by: Partitioning) -> None:
-    """Raises a `MisuseError` if a run asks for other folders or another period than those of the table."""
-    if partition_by.levels and not state.partitioning.satisfies(partition_by.for_record(state.record)):
-        check_unchanged("partition_by", str(state.partitioning) or None, str(partition_by))
-    start_ms, end_ms = state.reading.times
-    given_start_ms, given_end_ms = initial.reading.times
-    check_unchanged("start", start_ms, given_start_ms)
-    check_unchanged("end", end_ms, given_end_ms)
-    if end_ms is not None and given_end_ms is None:
-        raise MisuseError(
-            "the table has left out the records after an end time, so it cannot get all records now",
-            hint="pass the same `end` to add late records of its period, or export to a new table",
-            arguments={"end": None},
-        )
+def _batches(records: ExportPlan, *, with_records: bool) -> Iterator[TableRows]:
+    """Begins to read at the first `next`, so that its errors and waits are reported like the later ones."""
+    yield from records.batches(with_records=with_records)
 
 
 def _needs_commit(table: Table, state: State) -> bool:

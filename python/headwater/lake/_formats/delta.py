@@ -46,10 +46,12 @@ from headwater.lake._formats.delta_actions import (
 )
 from headwater.lake._formats.delta_log import LOG, LOG_FILE, entry_path, expired_files, since_checkpoint
 from headwater.lake._formats.layout import HAS_DELETES, PartitionField, SharedPartitioner, SharedTable
+from headwater.lake._messages import log
 from headwater.lake._state.partitioning import value_text
 from headwater.lake._state.state import State
 from headwater.lake._stores.file_names import is_own_data_path, new_data_path
-from headwater.lake._stores.local import LocalStore, scratch_directory
+from headwater.lake._stores.local import LocalStore
+from headwater.lake._stores.scratch import scratch_directory
 from headwater.lake._stores.store import SLOW_SECONDS, Store
 from headwater.lake._tables.folders import check_empty_text
 from headwater.lake._tables.table import (
@@ -60,7 +62,6 @@ from headwater.lake._tables.table import (
     NewFile,
     PartitionValues,
     Transaction,
-    log,
     replaced_files,
 )
 

@@ -18,7 +18,8 @@ from headwater.errors import MisuseError
 from headwater.lake._formats.directory import ParquetDirectory
 from headwater.lake._state.state import State
 from headwater.lake._stores.bucket import BucketStore
-from headwater.lake._stores.local import LocalStore, make_directory
+from headwater.lake._stores.disk import make_directory
+from headwater.lake._stores.local import LocalStore
 from headwater.lake._stores.store import OWN_FOLDER, StorageOptions, Store
 from headwater.lake._tables.table import Format, Table
 

@@ -45,14 +45,17 @@ from headwater._process.platforms import CAN_EXCHANGE_PATHS
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.manifest import Manifest, manifest_from_text, manifest_to_text
+from headwater.lake._messages import log
 from headwater.lake._state.partitioning import Folder, folder_name, free_folder_column
 from headwater.lake._state.state import State
+from headwater.lake._stores.disk import rename, sync
 from headwater.lake._stores.file_names import is_own_name, new_data_path, new_name
-from headwater.lake._stores.local import LocalStore, remove_unfinished, rename, scratch_directory, sync
+from headwater.lake._stores.local import LocalStore
+from headwater.lake._stores.scratch import remove_unfinished, scratch_directory
 from headwater.lake._stores.store import OWN_FOLDER, Store
 from headwater.lake._tables.data_files import example_folder
 from headwater.lake._tables.folders import check_empty_text
-from headwater.lake._tables.table import DataFile, NewFile, Partitioner, Table, Transaction, log, replaced_files
+from headwater.lake._tables.table import DataFile, NewFile, Partitioner, Table, Transaction, replaced_files
 
 MANIFEST = "table.parquet"
 # An empty file that shows which folder the manifest has or will have.

@@ -40,7 +40,7 @@ from pyiceberg.utils.concurrent import ExecutorFactory
 
 from headwater._headwater import TableColumns
 from headwater.errors import MisuseError, StorageError
-from headwater.lake._errors import ConflictError, warn
+from headwater.lake._errors import ConflictError
 from headwater.lake._formats.iceberg_catalogs import catalog_errors, create_table, open_catalog
 from headwater.lake._formats.iceberg_directory import DirectoryCatalog
 from headwater.lake._formats.iceberg_snapshots import (
@@ -60,6 +60,7 @@ from headwater.lake._formats.layout import (
     SharedTable,
     with_distinct_paths,
 )
+from headwater.lake._messages import warn
 from headwater.lake._state.document import Document, to_text
 from headwater.lake._state.partitioning import UNITS
 from headwater.lake._state.state import Position, State

@@ -18,7 +18,8 @@ from pyiceberg.io.pyarrow import PyArrowFile, PyArrowFileIO
 
 from headwater._headwater import is_bucket_url
 from headwater.lake._stores.bucket import BucketStore
-from headwater.lake._stores.local import make_directory, scratch_directory, sync
+from headwater.lake._stores.disk import make_directory, sync
+from headwater.lake._stores.scratch import scratch_directory
 from headwater.lake._stores.store import StorageOptions
 
 # The property of a `TableFileIO` that holds its `Buckets`.

@@ -24,7 +24,6 @@ import pyarrow.parquet as pq
 
 from headwater._headwater import TableColumns, TableRows
 from headwater.errors import MisuseError, StorageError
-from headwater.lake._errors import warn
 from headwater.lake._formats.nested_types import (
     FieldPath,
     as_struct,
@@ -40,10 +39,11 @@ from headwater.lake._formats.nested_types import (
     with_children,
     with_stored_spelling,
 )
+from headwater.lake._messages import listed, warn
 from headwater.lake._state.partitioning import UNITS, Folder, FolderValue, Level, Unit
 from headwater.lake._state.state import Schema, State
 from headwater.lake._tables.arrow import table_schema
-from headwater.lake._tables.table import DataFile, Partition, Partitioner, Place, Table, listed
+from headwater.lake._tables.table import DataFile, Partition, Partitioner, Place, Table
 
 # A type as both formats write it in JSON.
 JsonType = Any

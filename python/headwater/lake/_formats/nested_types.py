@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headwater.lake._tables.table import quoted
+from headwater.lake._messages import quoted
 
 # The names from a column down to a nested field. Lists have an `element`, and maps a `key` and a `value`.
 FieldPath = tuple[str, ...]

@@ -11,12 +11,12 @@ import pyarrow.compute as pc
 
 from headwater._sources.names import RecordColumns
 from headwater._sources.pushdown import Where, intersect
-from headwater.lake._commits.feed import overlap
-from headwater.lake._state.partitioning import Days
-from headwater.lake._tables.table import EPOCH
+from headwater.lake._records.feed import overlap
+from headwater.lake._state.state import State
+from headwater.lake._tables.table import EPOCH, DataFile
 
 LONG_MAX = 2**63 - 1
-DAY_MS = 86_400_000
+DAY_MICROSECONDS = 86_400_000_000
 
 
 class Bound(NamedTuple):
@@ -82,10 +82,15 @@ class Selection:
         }
         return [name for name, is_needed in needs.items() if is_needed]
 
-    def overlaps(self, days: Days) -> bool:
-        first_ms = (days.first - EPOCH).days * DAY_MS
-        end_ms = ((days.last - EPOCH).days + 1) * DAY_MS
-        return bool(overlap(self.microseconds, range(first_ms * 1000, end_ms * 1000)))
+    def among(self, files: Sequence[DataFile], state: State) -> list[DataFile]:
+        """Returns the files whose folders do not rule out these times."""
+        periods = ((file, _record_times(state, file)) for file in files)
+        return [file for file, times in periods if times is None or overlap(self.microseconds, times)]
+
+    def begins_in(self, files: Sequence[DataFile], state: State) -> bool:
+        """Returns whether this starts no earlier than the first day of these files."""
+        periods = (_record_times(state, file) for file in files if file.rows)
+        return any(times.start <= self.microseconds.start for times in periods if times)
 
     def apply(self, rows: pa.RecordBatch) -> pa.RecordBatch:
         if self.partitions is not None:
@@ -106,6 +111,15 @@ class Selection:
             return bound.offset(0, default)
         indexes = pc.index_in(rows[self.record.partition], pa.array(list(bound.named), pa.int32()))
         return pa.array(list(bound.named.values())).take(indexes).fill_null(default)
+
+
+def _record_times(state: State, file: DataFile) -> range | None:
+    """Returns the days of a file's records in microseconds, if the table is partitioned by their time."""
+    level = state.partitioning.time_level
+    days = state.partitioning.days_of(file.folder) if level and level.source == state.record.timestamp else None
+    if days is None:
+        return None
+    return range((days.first - EPOCH).days * DAY_MICROSECONDS, ((days.last - EPOCH).days + 1) * DAY_MICROSECONDS)
 
 
 def _clamp_to_long(number: int) -> int:

@@ -6,7 +6,7 @@ Each group writes and reads its JSON by hand, so that renaming something in Pyth
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Any, TypeVar
@@ -26,6 +26,10 @@ _T = TypeVar("_T")
 # Increased by every change that an earlier version would misread, or drop when it stores the state again.
 # `earlier_formats.py` then needs a conversion from the previous one.
 FORMAT_VERSION = 5
+
+
+def only(columns: TableColumns, names: Collection[str]) -> TableColumns:
+    return columns.without(list({*columns.names} - {*names}))
 
 
 @dataclass(frozen=True)
@@ -219,6 +223,11 @@ class State:
         return self.reading.record
 
     @property
+    def has_keys(self) -> bool:
+        """Whether records are changes of the rows with their keys. A record without a key is then bad."""
+        return self.current is not None
+
+    @property
     def all_columns(self) -> TableColumns:
         """`columns`, and then those that are added for folders."""
         columns = self.columns
@@ -260,6 +269,12 @@ class State:
 
     def with_flaw(self, flaw: Flaw) -> State:
         return replace(self, flaws=self.flaws | {flaw})
+
+    def after_rollback(self) -> State:
+        """Returns the state from which a table continues after its topic was truncated or recreated."""
+        if self.current:
+            return replace(self, current=replace(self.current, truncations=()))
+        return self.with_flaw(Flaw.REPEATED_OFFSETS)
 
     def with_fields(self, fields: TableColumns) -> State:
         """Returns the state with wider `fields`. Existing columns keep their names."""

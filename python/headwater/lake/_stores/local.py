@@ -1,4 +1,4 @@
-"""A store in a directory, and scratch directories.
+"""A store in a directory.
 
 A directory may be a mounted bucket or a memory card, so `LocalStore` uses the best that its file system has:
 
@@ -8,196 +8,29 @@ A directory may be a mounted bucket or a memory card, so `LocalStore` uses the b
 
 from __future__ import annotations
 
-import errno
 import hashlib
 import io
 import os
 import shutil
-import tempfile
-import time
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
-from typing import IO, TypeVar
+from typing import IO
 
-from headwater._headwater import FolderLock, sync_path, volume_kind
+from headwater._headwater import volume_kind
 from headwater._process import platforms
-from headwater._runtime.waits import sleep, wait_while, waiting
-from headwater.errors import StorageError
-from headwater.lake._errors import ConflictError, warn
-from headwater.lake._stores.file_names import is_own_name, new_name
+from headwater.lake._errors import ConflictError
+from headwater.lake._messages import warn
+from headwater.lake._stores.disk import locked_directory, make_directory, sync, try_rename, when_closed
+from headwater.lake._stores.scratch import scratch_directory
 from headwater.lake._stores.store import OWN_FOLDER, Store
 
 # Holds the checksum, the path and the content of a write. It is valid if the checksum matches and the path exists.
 REDO = f"{OWN_FOLDER}/redo"
-# How long to wait for another program to close a file, and how often to try again meanwhile.
-HELD_SECONDS_MAX = 60
-HELD_RETRY_SECONDS = 0.05
-# Starts the name of a scratch directory.
-UNFINISHED = ".headwater-unfinished-"
-T = TypeVar("T")
 
-# The names of the scratch directories that this process uses.
-_scratch_in_use: set[str] = set()
 # The tables about whose file system this process has warned.
 _unprotected: set[str] = set()
-
-
-def when_closed(change: Callable[[], T], path: Path) -> T:
-    """Runs `change`, and repeats it while the file system rejects it because another program has a file open."""
-    deadline = time.monotonic() + HELD_SECONDS_MAX
-    with waiting(f"another program to close `{path}`"):
-        while True:
-            try:
-                return change()
-            except OSError as error:
-                if not platforms.is_held(error):
-                    raise
-                if time.monotonic() > deadline:
-                    hint = "close the program that has it open, or check the permissions, and export again"
-                    raise StorageError(f"cannot access `{path}`: {error.strerror}", hint=hint) from None
-            sleep(HELD_RETRY_SECONDS)
-
-
-def sync(path: Path) -> None:
-    try:
-        when_closed(lambda: sync_path(path), path)
-    except OSError as error:
-        # A network drive or a mounted bucket stores a file when it is closed, and a name at once.
-        if not platforms.is_unsupported(error):
-            raise
-
-
-def rename(source: Path, target: Path) -> Path:
-    """Renames a file or a directory, and replaces a file with the new name."""
-    when_closed(lambda: source.replace(target), target if target.exists() else source)
-    return target
-
-
-def _try_rename(source: Path, target: Path) -> bool:
-    """Gives a synced file its name durably. Returns False if the file system cannot rename it."""
-    make_directory(target.parent)
-    try:
-        rename(source, target)
-    except OSError as error:
-        if not (platforms.is_unsupported(error) or error.errno == errno.EXDEV):
-            raise
-        return False
-    sync(target.parent)
-    return True
-
-
-def make_directory(path: Path) -> None:
-    """Creates a directory and its parents durably."""
-    if not path.is_dir():
-        if path.parent == path:
-            raise StorageError(f"the drive `{path}` does not exist")
-        make_directory(path.parent)
-        path.mkdir(exist_ok=True)
-        sync(path.parent)
-
-
-@contextmanager
-def locked_directory(directory: Path, *, waits: bool = True) -> Iterator[bool]:
-    """Holds the lock of a directory. Without `waits`, raises `BlockingIOError` if another writer has it.
-
-    Yields False if the file system has no locks.
-    """
-    before = directory.stat()
-    lock: FolderLock | None = None
-
-    def is_taken() -> bool:
-        nonlocal lock
-        try:
-            lock = FolderLock.try_acquire(directory)
-        except OSError as error:
-            # NFS only locks what is open for writing.
-            if platforms.is_unsupported(error) or error.errno in (errno.ENOLCK, errno.EBADF):
-                return False
-            raise
-        if lock is None and not waits:
-            raise BlockingIOError(errno.EAGAIN, "the directory is locked", str(directory))
-        return lock is None
-
-    try:
-        wait_while(is_taken, f"another exporter to finish its commit to `{directory.parent}`; it may be paused")
-        if not os.path.samestat(before, directory.stat()) or (lock and not lock.is_at(directory)):
-            # The directory was deleted and created again.
-            raise ConflictError
-        yield lock is not None
-    finally:
-        if lock:
-            lock.release()
-
-
-class Scratch:
-    """A directory for unfinished files."""
-
-    def __init__(self, path: Path) -> None:
-        self.path = path
-
-    def new_path(self) -> Path:
-        """Returns a path for a file or a folder, which is removed with the directory."""
-        return self.path / new_name(self.path.name)
-
-    def remove(self) -> None:
-        """Removes what `new_path` has named, and then the directory unless it has other files."""
-        with suppress(OSError):
-            own_entries = [entry for entry in self.path.iterdir() if is_own_name(entry.name, self.path.name)]
-            for entry in own_entries:
-                if entry.is_dir():
-                    shutil.rmtree(entry, ignore_errors=True)
-                else:
-                    with suppress(OSError):
-                        entry.unlink()
-            self.path.rmdir()
-
-
-def remove_unfinished(parent: Path) -> None:
-    """Removes the scratch directories of killed processes, which hold no lock."""
-    for other in parent.glob(f"{UNFINISHED}*"):
-        is_own = is_own_name(other.name.removeprefix(UNFINISHED), UNFINISHED) and not other.is_symlink()
-        if is_own and other.name not in _scratch_in_use:
-            with suppress(OSError, ConflictError), locked_directory(other, waits=False) as is_locked:
-                # Without locks, only clean up inside a table, which has one writer. Other tables have their own.
-                if is_locked or parent.name == OWN_FOLDER:
-                    Scratch(other).remove()
-
-
-@contextmanager
-def _new_locked_directory(parent: Path) -> Iterator[Path]:
-    """Locks a directory under its final name, because a mounted bucket cannot rename one."""
-    with ExitStack() as stack:
-        while True:
-            path = parent / f"{UNFINISHED}{new_name(UNFINISHED)}"
-            _scratch_in_use.add(path.name)
-            stack.callback(_scratch_in_use.discard, path.name)
-            path.mkdir(mode=0o700)
-            # Until it is locked, another process can take it for that of a killed one.
-            with suppress(FileNotFoundError, ConflictError):
-                stack.enter_context(locked_directory(path))
-                break
-        yield path
-
-
-@contextmanager
-def scratch_directory(parent: Path | None) -> Iterator[Scratch]:
-    """Yields a new scratch directory, and removes those of killed processes."""
-    parent = parent or Path(tempfile.gettempdir())
-    created = [folder for folder in (parent, *parent.parents) if not folder.exists()]
-    make_directory(parent)
-    remove_unfinished(parent)
-    with _new_locked_directory(parent) as path:
-        scratch = Scratch(path)
-        try:
-            yield scratch
-        finally:
-            scratch.remove()
-            # A first export that fails leaves no empty folders.
-            with suppress(OSError):
-                for folder in created:
-                    folder.rmdir()
 
 
 class LocalStore(Store):
@@ -290,7 +123,7 @@ class LocalStore(Store):
         # Avoid `write_file`: two writers would share its `PATH.tmp`, and a kill would leave that among the data files.
         target = self.root / path
         with self._temporary(content) as temporary:
-            if _try_rename(temporary, target):
+            if try_rename(temporary, target):
                 return
         with self.locked(OWN_FOLDER):
             entry = f"{path}\n".encode() + content
@@ -318,7 +151,7 @@ class LocalStore(Store):
 
     def upload(self, local: Path, path: str) -> None:
         target = self.root / path
-        if _try_rename(local, target):
+        if try_rename(local, target):
             return
         # If this is cut off, no commit lists the copy yet, or the next writer repeats the move.
         shutil.copyfile(local, target)

@@ -1,10 +1,9 @@
-"""Reads the files of a table, and writes those of one commit, in bounded memory. The rows stay in Rust."""
+"""Writes the files of one commit in bounded memory. The rows stay in Rust."""
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import date, datetime, time
 from functools import cached_property
@@ -12,14 +11,14 @@ from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
-from headwater._headwater import Migration, RowGroups, TableColumns, TableFile, TableReader, TableRows
+from headwater._headwater import RowGroups, TableFile, TableRows
 from headwater.errors import MisuseError, StorageError
-from headwater.lake._errors import ConflictError, MissingFileError
+from headwater.lake._errors import ConflictError
 from headwater.lake._state.partitioning import Folder, FolderValue
 from headwater.lake._state.state import Flaw, State
-from headwater.lake._stores.local import Scratch, scratch_directory
-from headwater.lake._tables.columns import with_wider_numbers
+from headwater.lake._stores.scratch import Scratch, scratch_directory
 from headwater.lake._tables.folders import FolderValues, check_has_times, show_their_types
+from headwater.lake._tables.stored_rows import Readers, for_table
 from headwater.lake._tables.table import EPOCH, DataFile, NewFile, Place, Table, replaced_files
 
 FILE_BYTES_MAX = 256 << 20
@@ -33,92 +32,6 @@ UNFINISHED_FILES_MAX = 1000
 UNFINISHED_CHUNKS_MAX = 100_000
 # The most files by which a commit enlarges a table.
 NEW_FILES_MAX = 50_000
-READ_ROWS_MAX = 65_536
-# Limits the memory of the nulls in a batch. They take no space in a file, but up to 16 bytes each in memory.
-NULL_BYTES_MAX = 64 << 20
-
-
-def read(
-    table: Table, file: DataFile, columns: TableColumns, before: State, after: State, *, positions: range | None = None
-) -> Iterator[TableRows]:
-    """Yields the rows of a file of the state `before` with `columns`, which are some of those of `after`.
-
-    Args:
-        positions: those of `file.positions` to read; by default, all.
-    """
-
-    def read_range(start: int, end: int) -> bytes:
-        source.seek(start)
-        return source.read(end - start)
-
-    def migrated(rows: TableRows) -> TableRows:
-        if before.schema.original_columns or before.partitioning.levels:
-            rows = rows.convert(before.columns)
-        if before.schema.original_columns:
-            rows = rows.renamed(before.fields)
-        return _for_table(migration.rows(rows), after, columns)
-
-    migration = Migration(before.schema.inference, after.schema.inference)
-    is_outdated = migration.affects(after.fields)
-    stored = before.columns if is_outdated else columns
-    known = table.partition_values(file, before)
-    constant_columns = known.columns.without([name for name in known.values if name not in stored.names])
-    constants = [known.values[name] for name in constant_columns.names]
-    field_count = max(len(columns.types()), len(stored.types()), 1)
-    rows_max = min(READ_ROWS_MAX, 1 + NULL_BYTES_MAX // (16 * field_count))
-    indexes = None if positions is None else (positions.start - file.first_row, positions.stop - file.first_row)
-    with table.open(file) as source:
-        try:
-            reader = TableReader(source.seek(0, os.SEEK_END), read_range, stored, rows_max, indexes)
-            batches = (rows.with_constants(constant_columns, constants) for rows in reader)
-            if is_outdated:
-                batches = (migrated(rows) for rows in batches)
-            for rows in batches:
-                yield rows.convert(columns, (before.record.topic, before.topic))
-        except StorageError as error:
-            raise error.reworded(f"cannot read `{file.path}`: {error.message}") from None
-
-
-def read_listed(table: Table, file: DataFile, columns: TableColumns, after: State) -> Iterator[TableRows]:
-    """Like `read`, for a commit. Raises `ConflictError` if another writer has replaced the file, and `MissingFileError`
-    if it is still listed.
-    """
-    assert table.state is not None
-    try:
-        yield from read(table, file, columns, table.state, after)
-    except FileNotFoundError:
-        table.refresh()
-        if file not in table.entries():
-            raise ConflictError from None
-        raise MissingFileError(f"the table `{table.name}` lacks its file `{file.path}`") from None
-
-
-def inexact_columns(table: Table, before: State, after: State) -> list[str]:
-    """Returns the fields with a stored number that their new type would change. Reads only their columns."""
-    in_table = dict(zip(after.fields.names, after.columns.names, strict=True))
-    changed_names = []
-    for name in with_wider_numbers(before.fields, after.fields):
-        column = after.columns.without([other for other in after.columns.names if other != in_table[name]])
-        try:
-            for file in table.files():
-                # The caller deals with a missing file when it reads the rows.
-                with suppress(FileNotFoundError):
-                    # Reading converts each value, and fails if that changes it.
-                    for _ in read(table, file, column, before, after):
-                        pass
-        except MisuseError:
-            changed_names.append(name)
-    return changed_names
-
-
-def _for_table(rows: TableRows, state: State, wanted: TableColumns) -> TableRows:
-    """Gives fields the names of their columns, and computes the `wanted` ones of the columns for folders."""
-    if state.schema.original_columns:
-        rows = rows.convert(state.fields).renamed(state.columns)
-    for level in state.partitioning.levels:
-        if level.added_column and level.added_column in wanted.names:
-            rows = rows.with_level(level.added_column, state.column_of(level.source), level.unit)
-    return rows
 
 
 def example_folder(state: State) -> Folder:
@@ -151,9 +64,8 @@ class _OpenFile:
 class Commit:
     """The files of one commit."""
 
-    def __init__(
-        self, table: Table, state: State, scratch: Scratch, encoding: Encoding, first_day: date, *, replaces_files: bool
-    ) -> None:
+    def __init__(self, table: Table, state: State, scratch: Scratch, encoding: Encoding, first_day: date) -> None:
+        self.readers = Readers(table)
         self.files: list[NewFile] = []
         # The files with rows that were changed or deleted.
         self.removed: list[DataFile] = []
@@ -162,13 +74,13 @@ class Commit:
         # The number of new rows with a bad key or value.
         self.bad_rows = 0
         self._has_lookalikes = Flaw.LOOKALIKES in state.flaws
-        self._file_bytes_max = SMALL_BYTES_MAX if replaces_files else FILE_BYTES_MAX
+        self._file_bytes_max = SMALL_BYTES_MAX if state.current else FILE_BYTES_MAX
         self._first_day = first_day
         self._table = table
         self._state = state
         self._scratch = scratch
         self._encoding = encoding
-        self._transaction = table.begin(state, deletes_replaced=replaces_files)
+        self._transaction = table.begin(state, deletes_replaced=state.has_keys)
         self._columns = self._transaction.columns.with_plain_types()
         self._file_columns = self._transaction.file_columns.with_plain_types()
         self._chunks_per_group = len(self._file_columns.types())
@@ -181,7 +93,7 @@ class Commit:
     def rewrite(self, files: Sequence[DataFile]) -> None:
         """Replaces files of the same place with a single one that has the current columns."""
         first = len(self.files)
-        batches = chain.from_iterable(read_listed(self._table, file, self._columns, self._state) for file in files)
+        batches = chain.from_iterable(self.readers.columns(file, self._columns, self._state) for file in files)
         self._write(batches, are_new=False)
         if len(self.files) == first:
             # The type of a level may have changed, and with it the folder for a file without rows.
@@ -232,7 +144,7 @@ class Commit:
             self.bad_rows += kept.count_bad()
             self._has_lookalikes = self._has_lookalikes or kept.has_lookalikes()
             if kept:
-                yield _for_table(kept, self._state, self._columns)
+                yield for_table(kept, self._state, self._columns)
 
     def _leaves_no_file(self) -> bool:
         if self.removed:
@@ -310,14 +222,13 @@ def _too_many_files_error(table: Table) -> MisuseError:
 
 
 @contextmanager
-def committing(
-    table: Table, state: State, encoding: Encoding, first_day: date = date.min, *, replaces_files: bool
-) -> Iterator[Commit]:
-    """Commits `state` and the files that the block writes, unless it raises. See `CommitKind.replaces_files`."""
+def committing(table: Table, state: State, encoding: Encoding, first_day: date = date.min) -> Iterator[Commit]:
+    """Commits `state` and the files that the block writes, unless it raises."""
     with scratch_directory(table.scratch) as scratch:
-        commit = Commit(table, state, scratch, encoding, first_day, replaces_files=replaces_files)
+        commit = Commit(table, state, scratch, encoding, first_day)
         try:
-            yield commit
+            with commit.readers:
+                yield commit
             commit.finish()
         except (OSError, StorageError):
             if scratch.path.exists():

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Sequence
 from unicodedata import normalize
 
 from headwater.errors import MisuseError
-from headwater.lake._errors import warn
+from headwater.lake._messages import warn
 from headwater.lake._state.partitioning import (
     NULL_FOLDER,
     VALUE_TYPES,

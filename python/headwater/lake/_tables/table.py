@@ -2,8 +2,8 @@
 
     Table.refresh ─► Table.begin ─► the exporter writes local files ─► Transaction.commit, or ConflictError
 
-A commit is one conditional write of files and offsets, which fails if the table has changed since `refresh`. It is
-never repeated. So a crash, a lost response and a second exporter are all handled in the same way: load the table again.
+A commit is one conditional write of files and offsets, which fails if the table has changed since `refresh`. So a
+crash, a lost response and a second exporter are all handled in the same way: load the table again.
 """
 
 from __future__ import annotations
@@ -15,18 +15,16 @@ from dataclasses import dataclass, field
 from datetime import date
 from itertools import chain
 from pathlib import Path
-from typing import IO, Any, ClassVar, Literal, NamedTuple
+from typing import IO, Any, ClassVar, Literal, NamedTuple, TypeVar
 
 from headwater._headwater import TableColumns, TableRows
-from headwater._terminal import logger
 from headwater.errors import MisuseError, OffsetError
 from headwater.lake._errors import ConflictError
 from headwater.lake._state.partitioning import Folder, FolderValue
-from headwater.lake._state.state import State
+from headwater.lake._state.state import State, only
 from headwater.lake._stores.store import Store
 
-log = logger("headwater.lake")
-
+_Result = TypeVar("_Result")
 Format = Literal["parquet", "iceberg", "delta"]
 # The values by which a table has divided its rows. Only the table interprets them.
 Partition = tuple[Any, ...]
@@ -36,19 +34,8 @@ STATE_PROPERTY = "headwater.state"
 EPOCH = date(1970, 1, 1)
 # A writer gives up after this many conflicts in a row.
 CONFLICTS_MAX = 20
-LISTED_MAX = 8
 # How long Iceberg and Delta keep the replaced files of a current state for running queries, unless a property says so.
 KEPT_SECONDS = 600
-
-
-def listed(items: list[str]) -> str:
-    more = [f"and {len(items) - LISTED_MAX} more"] if len(items) > LISTED_MAX else []
-    return "; ".join(items[:LISTED_MAX] + more)
-
-
-def quoted(name: str) -> str:
-    """Returns the name of a field in the syntax of a value schema."""
-    return f"`{name.replace('`', '``')}`"
 
 
 @dataclass(frozen=True)
@@ -143,7 +130,38 @@ class Transaction(ABC):
         self.commit(state, [], files)
 
 
-class Table(ABC):
+class TableSchema:
+    """What the loaded metadata of a table says about its columns. The defaults suit a Parquet directory."""
+
+    # None if the table does not exist.
+    state: State | None = None
+
+    def adapted(self, state: State) -> State:
+        """Returns a state with the names that the table already has for its new columns."""
+        return state
+
+    def declared_types(self, state: State) -> dict[str, str]:
+        """Returns the types that someone else has given the new columns of a state, as `Schema.declared_types`."""
+        return {}
+
+    def retyped(self, state: State) -> list[str]:
+        """Returns the columns whose type in the table's metadata a commit of `state` changes."""
+        return []
+
+    def has_other_type(self, column: str) -> bool:
+        """Returns whether another program has given a column another type than it has in the state."""
+        return False
+
+    def column_names(self) -> list[str]:
+        assert self.state is not None
+        return self.state.all_columns.names
+
+    def has_periods(self, state: State) -> bool:
+        """Returns whether each period of `Partitioning.time_level` has separate files."""
+        return state.partitioning.time_level is not None
+
+
+class Table(TableSchema, ABC):
     """A table, which may not exist yet."""
 
     format: ClassVar[Format]
@@ -154,8 +172,6 @@ class Table(ABC):
 
     # The location or the name, for messages.
     name: str
-    # As of the last `refresh`; None if the table does not exist.
-    state: State | None = None
     # Says why the table may lack rows from before its offsets. The next commit clears it.
     gap: str | None = None
     # Two versions with the same id have each row at the same position of its folder. That is how a running scan finds
@@ -193,14 +209,13 @@ class Table(ABC):
         With `deletes_replaced`, its commit also deletes the files that the table has not listed for `KEPT_SECONDS`.
         """
 
-    def change_newest(self, change: Callable[[], object]) -> None:
+    def change_newest(self, change: Callable[[], _Result]) -> _Result:
         """Loads the newest version and runs `change`. Repeats both after a `ConflictError`."""
         for _ in range(CONFLICTS_MAX):
             self.refresh()
             self.recover()
             with suppress(ConflictError):
-                change()
-                return
+                return change()
         raise ConflictError
 
     def hide(self, files: Sequence[DataFile]) -> None:
@@ -212,38 +227,13 @@ class Table(ABC):
         message = "`overwrite` only replaces a Parquet directory on a local disk"
         raise MisuseError(message, hint="delete the table, or export to a new one", arguments={"overwrite": None})
 
-    def adapted(self, state: State) -> State:
-        """Returns a state with the names that the table already has for its new columns."""
-        return state
-
-    def declared_types(self, state: State) -> dict[str, str]:
-        """Returns the types that someone else has given the new columns of a state, as `Schema.declared_types`."""
-        return {}
-
-    def retyped(self, state: State) -> list[str]:
-        """Returns the columns whose type in the table's metadata a commit of `state` changes."""
-        return []
-
-    def has_other_type(self, column: str) -> bool:
-        """Returns whether another program has given a column another type than it has in the state."""
-        return False
-
-    def column_names(self) -> list[str]:
-        assert self.state is not None
-        return self.state.all_columns.names
-
-    def has_periods(self, state: State) -> bool:
-        """Returns whether each period of `Partitioning.time_level` has separate files."""
-        return state.partitioning.time_level is not None
-
     def partition_values(self, file: DataFile, state: State) -> PartitionValues:
         """Returns the values that the table stores outside a file of `state`."""
         pairs = zip(state.folder_columns, file.folder, strict=True)
         values = {name: value for name, value in pairs if value is not None}
         if not values:
             return PartitionValues(TableColumns(), {})
-        columns = state.all_columns
-        return PartitionValues(columns.without([name for name in columns.names if name not in values]), values)
+        return PartitionValues(only(state.all_columns, values), values)
 
     def why_not_replaceable(self, file: DataFile) -> str | None:
         """Returns why a file from `entries` cannot be replaced without changing what other programs have written."""

@@ -1,1 +1,1 @@
-"""The threads that decide when an export commits: for one topic, and for many."""
+"""The threads that decide when an export commits."""

@@ -1,4 +1,4 @@
-"""One of the many topics of an export: when it is due, and the thread that brings its table up to date."""
+"""One topic of an export: when it is due, and the thread that brings its table up to date."""
 
 from __future__ import annotations
 
@@ -8,23 +8,17 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from headwater._clients.types import Offsets
-from headwater._runtime.worker import BACKOFF_SECONDS_MAX, BACKOFF_SECONDS_MIN, Goal, Worker, is_temporary
-from headwater.errors import HeadwaterError
+from headwater._runtime.worker import Goal, Worker, backoff_seconds, is_temporary
+from headwater.errors import OffsetError
 from headwater.lake._commits.transfer import Transfer
-from headwater.lake._errors import name_topic_in_messages
+from headwater.lake._messages import log, name_topic_in_messages
 from headwater.lake._progress import Progress
-from headwater.lake._stores.store import storage_errors
-from headwater.lake._tables.table import log
+from headwater.lake._workers.selection import is_missing_topic
 
 # How often a table without new records is loaded, so that its `retention` applies.
 MAINTENANCE_SECONDS = 3600.0
 # How often a topic that has failed is tried again, because the user may have fixed the cause.
 FAILED_RETRY_SECONDS = 60.0
-MISSING_TOPIC = "UNKNOWN_TOPIC_OR_PARTITION"
-
-
-def is_missing_topic(error: object) -> bool:
-    return isinstance(error, HeadwaterError) and error.code == MISSING_TOPIC
 
 
 class Round(Worker):
@@ -37,13 +31,13 @@ class Round(Worker):
         self.ends = topic.ends
         self.is_complete = False
         self.is_over = False
-        self._transfer = topic.transfer
+        self._topic = topic
         self._on_end = on_end
 
     def attempt(self) -> None:
-        name_topic_in_messages(self.name)
-        with storage_errors():
-            self._transfer.catch_up(is_following=self.is_following)
+        if not self._topic.is_alone:
+            name_topic_in_messages(self.name)
+        self._topic.transfer.catch_up(is_following=self.is_following)
         self.is_complete = True
         self.stop()
 
@@ -53,9 +47,10 @@ class Round(Worker):
 
 
 class Topic:
-    """Only the thread of the `ManyTopicsWorker` uses it.
+    """Only the thread of the `ExportWorker` changes it.
 
     Attributes:
+        is_alone: whether the user has named its table. If it fails, the run ends.
         topic_id: its id, once that is known.
         ends: its ends at the last lookup; None if they are unknown.
         goals: the requests to catch up that still wait for it.
@@ -63,8 +58,9 @@ class Topic:
         has_failed: whether waiting is unlikely to fix `error`.
     """
 
-    def __init__(self, name: str, transfer: Transfer, retries: int | None) -> None:
+    def __init__(self, name: str, transfer: Transfer, retries: int | None, *, is_alone: bool) -> None:
         self.name = name
+        self.is_alone = is_alone
         self.transfer = transfer
         self.topic_id: str | None = None
         self.ends: Offsets | None = None
@@ -78,6 +74,7 @@ class Topic:
         # What `ends` was before the last complete round.
         self._exported_ends: Offsets | None = None
         self._failures = 0
+        self._commits_at_failure = 0
         self._retry_at = -math.inf
 
     def note_ends(self, found: Offsets | Exception) -> None:
@@ -110,7 +107,7 @@ class Topic:
 
     def begin_round(self, *, is_following: bool, on_end: Callable[[], object]) -> None:
         self.began_at = time.monotonic()
-        if self._lookup_error:
+        if self._lookup_error and not self.is_alone:
             # A round would wait for the same answer, and keep its thread from the other topics.
             self._fail(self._lookup_error)
             return
@@ -135,31 +132,41 @@ class Topic:
             self._failures = 0
 
     def _fail(self, error: BaseException) -> None:
-        has_retries_left = self._retries is None or self._failures < self._retries
-        has_failed = not is_temporary(error) or is_missing_topic(error) or not has_retries_left
+        done = self.transfer.progress
+        if done.commits > self._commits_at_failure:
+            self._commits_at_failure = done.commits
+            self._failures = 0
+        has_failed = not self._is_temporary(error) or (self._retries is not None and self._failures >= self._retries)
+        pause = FAILED_RETRY_SECONDS if has_failed else backoff_seconds(self._failures)
         if has_failed:
-            if not self.has_failed or str(error) != str(self.error):
-                log.error("%s: failed: %s", self.name, error)
             self.goals.clear()
-            pause = FAILED_RETRY_SECONDS
-        else:
-            if not self.error:
-                log.warning("%s: retrying: %s", self.name, error)
-            pause = min(BACKOFF_SECONDS_MIN * 2 ** min(self._failures, 16), BACKOFF_SECONDS_MAX)
+            if not (self.is_alone or (self.has_failed and str(error) == str(self.error))):
+                log.error("%s: failed: %s", self.name, error)
+        elif self.is_alone or not self.error:
+            log.warning("%s: retrying in %.1f s: %s", self.name, pause, error)
         # The frames of the error would keep the rows of the failed commit in memory.
-        self.error = error.with_traceback(None)
+        self.error = error if has_failed and self.is_alone else error.with_traceback(None)
         self.has_failed = has_failed
         self._failures += 1
         self._retry_at = time.monotonic() + pause
 
+    def _is_temporary(self, error: BaseException) -> bool:
+        if self.is_alone and self.transfer.progress.lag is None:
+            # Until the cluster has answered once, the address or the topic is probably wrong.
+            return isinstance(error, OffsetError) and error.retriable
+        return is_temporary(error) and (self.is_alone or not is_missing_topic(error))
+
     def _lag(self) -> int | None:
         done = self.transfer.progress
-        if self.ends is None or self._exported_ends is None or self.round:
+        ends = self.ends
+        if ends is None or self._exported_ends is None or self.round:
             return done.lag
         # The table may be ahead of the last lookup, and it may leave out partitions.
-        return sum(max(self.ends.get(partition, 0) - offset, 0) for partition, offset in done.end_offsets.items())
+        return sum(max(ends.get(partition, 0) - offset, 0) for partition, offset in done.end_offsets.items())
 
     def progress(self) -> Progress:
+        """Other threads also call this."""
+        running = self.round
         if self.error:
             state = "failed" if self.has_failed else "retrying"
         else:
@@ -168,6 +175,6 @@ class Topic:
             self.transfer.progress,
             lag=self._lag(),
             state=state,
-            blocked_by=self.round.waits.describe() if self.round else None,
+            blocked_by=running.waits.describe() if running else None,
             error=str(self.error) if self.error else None,
         )

@@ -1,25 +1,33 @@
-"""Stops an export before it commits a bad record that the user has not accepted, and names the choices."""
+"""Stops at a bad record that the user has not accepted, warns of the others, and names the choices."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
-from headwater._headwater import ExportPlan, TableColumns
-from headwater._runtime.waits import waiting
+from headwater._headwater import ExportPlan, Inference, TableColumns
 from headwater.errors import CorruptRecordError
-from headwater.lake._commits.feed import ERROR_COLUMNS
+from headwater.lake._messages import quoted, warn
+from headwater.lake._records.columns import ERROR_COLUMNS
+from headwater.lake._records.plans import fetching
 from headwater.lake._state.reading import Unchosen
 from headwater.lake._state.state import State
-from headwater.lake._stores.store import SLOW_SECONDS
-from headwater.lake._tables.columns import DATA_KEYS_HINT, NEW_TABLE_HINT
-from headwater.lake._tables.table import quoted
 
 # How the reason of a bad row begins if its record was decoded. See `types/problems.rs` in `headwater-arrow`.
 _FIELD_PROBLEM = "field `"
 # What precedes the value in such a reason.
 _BEFORE_VALUE = ", got "
 _ARGUMENTS = {"bad_rows": "column", **dict.fromkeys(["dead_letters", "value_schema", "key_schema", "columns"])}
+_RETYPE_HINT = (
+    "if a value only needs another type, an export with `retype=True` and that type in `value_schema` repairs its row; "
+    "a record that cannot be decoded, such as a JSON array in a table of objects, stays bad"
+)
+_NEW_TABLE_HINT = "the current state keeps the type of its keys, so export to a new table"
+# If the top-level keys are data, no other type helps.
+_DATA_KEYS_HINT = (
+    "; fields beyond the limit of 4,096 get no column, so name the real fields in `value_schema`, and add `__value` to "
+    "`columns` for the others"
+)
 
 
 def check_fits(records: ExportPlan, state: State) -> None:
@@ -39,7 +47,7 @@ def first_misfit(records: ExportPlan, state: State) -> str | None:
     # Without these columns, the decoder itself stops at a bad record.
     if not (may_have_misfits and {*ERROR_COLUMNS} & {*TableColumns(records).names}):
         return None
-    with waiting(f"records of `{state.topic}`", after=SLOW_SECONDS):
+    with fetching(records):
         for rows in records.batches(with_records=True):
             for partition, offset, *_, reason in rows.split_bad()[1]:
                 if reason.startswith(_FIELD_PROBLEM):
@@ -75,7 +83,7 @@ def _error(problem: str, records: ExportPlan, state: State) -> CorruptRecordErro
         schema = f'`value_schema="{fields}"`'
     change = f"one export with `retype=True` and {schema} changes the type of the column"
     if has_bad_keys and state.current:
-        change = NEW_TABLE_HINT
+        change = _NEW_TABLE_HINT
     keep = '`bad_rows="column"` stores null, and keeps the record in `__value_raw`'
     if state.reading.leaves_out_fields:
         # The value may be an object with other fields.
@@ -86,7 +94,7 @@ def _error(problem: str, records: ExportPlan, state: State) -> CorruptRecordErro
         )
     hint = f"{change}; `dead_letters` sends such records to a topic; {keep}"
     if records.inference and records.inference.has_data_keys:
-        hint += DATA_KEYS_HINT
+        hint += _DATA_KEYS_HINT
     return CorruptRecordError(problem, hint=hint, arguments=_ARGUMENTS)
 
 
@@ -106,3 +114,33 @@ def _as_text(paths: Sequence[str], types: Mapping[tuple[str, ...], str], parent:
             kind = f"struct<{members}>"
         fields.append(f"{name if name.isidentifier() else quoted(name)} {kind}")
     return ", ".join([*fields, "..."])
+
+
+def warn_about_bad_rows(problem: str, inference: Inference | None, hint: str = _RETYPE_HINT) -> None:
+    if inference and inference.has_data_keys:
+        hint += _DATA_KEYS_HINT
+    warn(problem, hint=hint, arguments={"value_schema": None, "columns": None})
+
+
+def warn_about_misfits(state: State, records: ExportPlan, rows: int) -> None:
+    """Reports the bad rows of a commit, unless inference or the user's `bad_rows` has already explained them."""
+    if not (rows and records.inference):
+        return
+    fields = records.inference.misfits
+    has_chosen_types = state.reading.value_schema is not None or state.reading.key_schema is not None
+    if fields:
+        names = ", ".join(f"`{name}`" for name in fields)
+        problem = (
+            f"rows that cannot be decoded or do not fit the table's columns: {rows:,}; the values of {names} that do "
+            "not fit are null, and `__value_raw` or `__key_raw` has each record"
+        )
+        has_bad_keys = state.has_keys and any(name.partition(".")[0] == state.record.key for name in fields)
+        warn_about_bad_rows(problem, records.inference, _NEW_TABLE_HINT if has_bad_keys else _RETYPE_HINT)
+    elif has_chosen_types and state.reading.bad_rows is None:
+        # Inference does not look at the fields with chosen types, so it has not counted their bad values.
+        warn(
+            f"rows that cannot be decoded or do not fit the chosen types: {rows:,}; `__value_error` or `__key_error` "
+            "has their reasons",
+            hint='`bad_rows="fail"` stops at such a record',
+            arguments={"bad_rows": "fail"},
+        )

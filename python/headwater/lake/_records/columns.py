@@ -1,0 +1,179 @@
+"""Decides the columns of a commit. Every rule about them belongs here, and nothing here reads the topic or a file.
+
+    state ─► `columns_to_read` ─► the engine infers ─► `RecordTypes` ─► `next_columns` ─► the next state, or an error
+
+The engine only gives a stored column a type that keeps its values; see `types/widening.rs` in `headwater-arrow`. Two
+further limits only show once the new types are known. If `restricted` finds one, the records are inferred once more.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from headwater._headwater import Inference, Migration, TableColumns
+from headwater._sources.names import ACTION, ALL_FIELDS, DECODED, KEY_ERRORS, TOMBSTONE, VALUE_ERRORS
+from headwater.errors import MisuseError
+from headwater.lake._state.state import State
+from headwater.lake._tables.table import TableSchema
+
+ERROR_COLUMNS = VALUE_ERRORS + KEY_ERRORS
+_TEXT_TYPES = ("string", "variant")
+_NEITHER_NUMBER_NOR_TIME = (*_TEXT_TYPES, "boolean", "binary", "struct", "array", "map")
+
+
+@dataclass(frozen=True)
+class RecordTypes:
+    """What the engine has found in the records of one commit."""
+
+    columns: TableColumns
+    # None if nothing was inferred.
+    inference: Inference | None
+    # The inferred fields of the values.
+    value_fields: Sequence[str]
+    # Those of `key` and `headers` that no record has, if the table `adapts_to_records`.
+    unused: Sequence[str]
+    has_decoded_keys: bool
+    # Whether there are records. Aborted transactions have offsets, but none.
+    has_rows: bool
+    # The type of the first values, if `inference` does not have it.
+    record_type: str | None = None
+
+
+def columns_to_read(state: State) -> list[str]:
+    """Returns the chosen columns, and those with which the records can be applied to a table."""
+    record = state.record
+    columns = _default_columns(state) if state.reading.columns is None else _chosen_columns(state)
+    identity = [record.key, record.partition, record.offset]
+    if state.has_keys:
+        columns += [*identity, record.timestamp, ACTION]
+    elif state.reading.has_fields and (state.reading.columns is None or {*identity} <= {*columns}):
+        # In decoded rows, only `ACTION` marks a deletion. It is only useful beside the columns that identify a change.
+        columns.append(ACTION)
+    return list(dict.fromkeys(columns))
+
+
+def _chosen_columns(state: State) -> list[str]:
+    columns = list(state.reading.columns or ())
+    if state.reading.leaves_out_fields:
+        return [name for name in columns if name not in ERROR_COLUMNS]
+    # Only the raw bytes of a bad row preserve the values that do not fit.
+    return columns + [raw for error, raw in (VALUE_ERRORS, KEY_ERRORS) if error in columns]
+
+
+def _default_columns(state: State) -> list[str]:
+    """A table keeps the columns of the record that it has already."""
+    reading = state.reading
+    if not reading.is_decoded:
+        return list(state.record)
+    on_request = () if reading.include_metadata else (DECODED.topic, DECODED.timestamp_type)
+    names = [name for name in DECODED if name not in on_request or name in state.fields.names]
+    if not reading.has_fields:
+        return names
+    return [ALL_FIELDS, *(name for name in names if name != DECODED.value)]
+
+
+def adapts_to_records(state: State) -> bool:
+    """Returns whether a table only gets the columns for keys and headers once a record has some."""
+    return state.reading.columns is None and state.reading.value_format != "bytes"
+
+
+def hidden_columns(state: State, found: RecordTypes) -> list[str]:
+    """Returns the columns that are read, but that a table does not get."""
+    needs_keys = state.has_keys or found.has_decoded_keys
+    unused = [getattr(state.record, name) for name in found.unused if name != "key" or not needs_keys]
+    # Every row of a current state is an upsert.
+    return [*unused, ACTION, TOMBSTONE] if state.has_keys else unused
+
+
+def next_columns(state: State, table: TableSchema, found: RecordTypes, *, stores_bad_rows: bool) -> State:
+    """Returns the state whose columns hold the rows of a table and new records, or raises a `MisuseError`."""
+    if not state.reading.has_had_rows:
+        state = state.with_schema(columns=TableColumns(), original_columns=None, inference=None, time_types={})
+        state = state.with_reading(has_had_rows=found.has_rows)
+    hidden = [*hidden_columns(state, found), *(() if stores_bad_rows else ERROR_COLUMNS)]
+    migrated = Migration(state.schema.inference, _inference_after(state, found)).columns(state.fields)
+    fields = migrated.widen(found.columns.without(hidden))
+    if found.has_rows and "__type" not in fields.names:
+        state = state.with_schema(record_type=next(iter(state.schema.record_types), found.record_type))
+    after = with_columns(state, table, found, fields)
+    if table.state and state.reading.value_schema not in (None, table.state.reading.value_schema):
+        _check_chosen_json(state.fields, after.fields)
+    return after
+
+
+def with_columns(state: State, table: TableSchema, found: RecordTypes, fields: TableColumns) -> State:
+    """Returns the state of a table that has these fields, and has seen the records."""
+    known = types_by_name(fields)
+    new = types_by_name(found.columns)
+    time_types = {name: type for name, type in new.items() if "timestamp" in type or "duration" in type}
+    time_types |= {name: type for name, type in state.schema.time_types.items() if name in known and name not in new}
+    state = state.with_schema(inference=_inference_after(state, found), time_types=time_types)
+    return table.adapted(state.with_fields(fields))
+
+
+def restricted(state: State, after: State, table: TableSchema, found: RecordTypes, inexact: Sequence[str]) -> State:
+    """Returns `state` with the limits that `after` has not kept.
+
+    A JSON field gets the type of a column that another program has added for it. The `inexact` columns keep their
+    types, because the new ones would round a stored number.
+    """
+    declared = state.schema.declared_types
+    if not (after.schema.is_from_records or after.reading.value_schema is not None):
+        new = {*found.value_fields} - {*declared}
+        declared = declared | {name: type for name, type in table.declared_types(after).items() if name in new}
+    return state.with_schema(declared_types=declared, fixed_columns=(*state.schema.fixed_columns, *inexact))
+
+
+def _inference_after(state: State, found: RecordTypes) -> Inference | None:
+    if not found.inference:
+        return state.schema.inference
+    inference = found.inference.without_counts()
+    return inference.only_of(state.reading.columns or ()) if state.reading.leaves_out_fields else inference
+
+
+def _check_chosen_json(old: TableColumns, new: TableColumns) -> None:
+    """Rejects a chosen `variant` for a column of text, whose stored strings have no quotes."""
+    for path, _, type in changed_types(old, new):
+        if type == "variant":
+            raise MisuseError(
+                f"column `{'.'.join(path)}` cannot change from string to variant without changing values",
+                hint="keep it a `string`, or convert the stored values with `retype=True`",
+            )
+
+
+def types_by_name(columns: TableColumns) -> dict[str, str]:
+    return {".".join(path): type for path, type in columns.types().items()}
+
+
+def changed_types(old: TableColumns, new: TableColumns) -> list[tuple[tuple[str, ...], str, str]]:
+    """Returns the path, the old type and the new type of each field whose type differs."""
+    after = new.types()
+    return [(path, type, after[path]) for path, type in old.types().items() if after.get(path, type) != type]
+
+
+def with_wider_numbers(old: TableColumns, new: TableColumns) -> list[str]:
+    """Returns the columns in which numbers get a type that may not hold all of them."""
+    changes = changed_types(old, new)
+    return sorted({path[0] for path, type, _ in changes if type.startswith(("long", "double", "decimal"))})
+
+
+def becoming_text(old: TableColumns, new: TableColumns) -> list[str]:
+    """Returns the fields whose numbers or times become text or JSON. A list or a map stands for the fields in it."""
+    before = old.types()
+    after = new.types()
+
+    def new_type(path: tuple[str, ...]) -> str | None:
+        found: tuple[str, ...] = ()
+        for at, name in enumerate(path):
+            if after.get(found) in _TEXT_TYPES:
+                break
+            is_key = after.get(found) == "map" and before[path[:at]] == "struct"
+            found += ("entries", "value") if is_key else (name,)
+        return after.get(found)
+
+    def outermost(path: tuple[str, ...]) -> str:
+        return next(".".join(path[:end]) for end in range(1, len(path) + 1) if before[path[:end]] != "struct")
+
+    numbers_and_times = [path for path, type in before.items() if type not in _NEITHER_NUMBER_NOR_TIME]
+    return sorted({outermost(path) for path in numbers_and_times if new_type(path) in _TEXT_TYPES})

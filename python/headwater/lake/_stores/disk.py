@@ -1,0 +1,109 @@
+"""Syncs, renames and locks local files, also where another program has them open or the file system lacks a call."""
+
+from __future__ import annotations
+
+import errno
+import os
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TypeVar
+
+from headwater._headwater import FolderLock, sync_path
+from headwater._process import platforms
+from headwater._runtime.waits import sleep, wait_while, waiting
+from headwater.errors import StorageError
+from headwater.lake._errors import ConflictError
+
+# How long to wait for another program to close a file, and how often to try again meanwhile.
+HELD_SECONDS_MAX = 60
+HELD_RETRY_SECONDS = 0.05
+T = TypeVar("T")
+
+
+def when_closed(change: Callable[[], T], path: Path) -> T:
+    """Runs `change`, and repeats it while the file system rejects it because another program has a file open."""
+    deadline = time.monotonic() + HELD_SECONDS_MAX
+    with waiting(f"another program to close `{path}`"):
+        while True:
+            try:
+                return change()
+            except OSError as error:
+                if not platforms.is_held(error):
+                    raise
+                if time.monotonic() > deadline:
+                    hint = "close the program that has it open, or check the permissions, and export again"
+                    raise StorageError(f"cannot access `{path}`: {error.strerror}", hint=hint) from None
+            sleep(HELD_RETRY_SECONDS)
+
+
+def sync(path: Path) -> None:
+    try:
+        when_closed(lambda: sync_path(path), path)
+    except OSError as error:
+        # A network drive or a mounted bucket stores a file when it is closed, and a name at once.
+        if not platforms.is_unsupported(error):
+            raise
+
+
+def rename(source: Path, target: Path) -> Path:
+    """Renames a file or a directory, and replaces a file with the new name."""
+    when_closed(lambda: source.replace(target), target if target.exists() else source)
+    return target
+
+
+def try_rename(source: Path, target: Path) -> bool:
+    """Gives a synced file its name durably. Returns False if the file system cannot rename it."""
+    make_directory(target.parent)
+    try:
+        rename(source, target)
+    except OSError as error:
+        if not (platforms.is_unsupported(error) or error.errno == errno.EXDEV):
+            raise
+        return False
+    sync(target.parent)
+    return True
+
+
+def make_directory(path: Path) -> None:
+    """Creates a directory and its parents durably."""
+    if not path.is_dir():
+        if path.parent == path:
+            raise StorageError(f"the drive `{path}` does not exist")
+        make_directory(path.parent)
+        path.mkdir(exist_ok=True)
+        sync(path.parent)
+
+
+@contextmanager
+def locked_directory(directory: Path, *, waits: bool = True) -> Iterator[bool]:
+    """Holds the lock of a directory. Without `waits`, raises `BlockingIOError` if another writer has it.
+
+    Yields False if the file system has no locks.
+    """
+    before = directory.stat()
+    lock: FolderLock | None = None
+
+    def is_taken() -> bool:
+        nonlocal lock
+        try:
+            lock = FolderLock.try_acquire(directory)
+        except OSError as error:
+            # NFS only locks what is open for writing.
+            if platforms.is_unsupported(error) or error.errno in (errno.ENOLCK, errno.EBADF):
+                return False
+            raise
+        if lock is None and not waits:
+            raise BlockingIOError(errno.EAGAIN, "the directory is locked", str(directory))
+        return lock is None
+
+    try:
+        wait_while(is_taken, f"another exporter to finish its commit to `{directory.parent}`; it may be paused")
+        if not os.path.samestat(before, directory.stat()) or (lock and not lock.is_at(directory)):
+            # The directory was deleted and created again.
+            raise ConflictError
+        yield lock is not None
+    finally:
+        if lock:
+            lock.release()

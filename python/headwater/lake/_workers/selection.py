@@ -1,0 +1,96 @@
+"""The topics of an export."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from headwater._clients.types import Offsets
+from headwater._headwater import BackupSnapshot, selected_topics, topic_ends, topic_names
+from headwater.errors import BrokerError, HeadwaterError, MisuseError
+from headwater.lake._messages import log
+from headwater.lake._options import ORDER_HINT, Settings
+from headwater.lake._records.plans import Plans
+
+_MISSING_TOPIC = "UNKNOWN_TOPIC_OR_PARTITION"
+
+
+def is_missing_topic(error: object) -> bool:
+    return isinstance(error, HeadwaterError) and error.code == _MISSING_TOPIC
+
+
+class Selection:
+    """Names and patterns. With `has_many`, the target of the export is a folder or a namespace of tables."""
+
+    def __init__(self, topic: str | Collection[str], settings: Settings) -> None:
+        write = settings.write
+        self.include = _names("topic", topic)
+        self.exclude = _names("exclude", write.exclude)
+        self.has_many = not isinstance(topic, str) or "*" in topic
+        self.patterns = [name for name in self.include if "*" in name]
+        for name, is_wrong, problem in [
+            ("topic", not self.include, "must have at least one name or pattern"),
+            ("exclude", self.exclude and not self.has_many, "needs a pattern or several topics"),
+            (
+                "dead_letters",
+                write.dead_letters in (*self.include, ""),
+                "must name another topic than the exported one",
+            ),
+        ]:
+            if is_wrong:
+                raise MisuseError(f"`{name}` {problem}", arguments={name: None})
+        if write.dead_letters:
+            # Otherwise each bad record would come back as a dead letter, without end.
+            self.exclude.append(write.dead_letters)
+        if self.has_many:
+            self._check_fits_many(settings)
+
+    def __str__(self) -> str:
+        return ", ".join(self.include)
+
+    def _check_fits_many(self, settings: Settings) -> None:
+        for name, is_given in [("overwrite", settings.write.overwrite), ("retype", settings.write.retype)]:
+            if is_given:
+                raise MisuseError(
+                    f"`{name}` only applies to one topic",
+                    hint="export that topic to its own table, such as `lake/orders`",
+                    arguments={name: None},
+                )
+        # "latest" would skip the first records of every topic that appears later.
+        start, end = Plans(str(self), settings.cluster, settings.read).bounds().offset_limits
+        if start not in (None, "earliest") or end not in (None, "latest"):
+            arguments = {"start": None, "end": None}
+            raise MisuseError("with many topics, `start` and `end` must be times", arguments=arguments)
+
+    def look_up(self, settings: Settings) -> dict[str, Offsets | Exception | None]:
+        """Returns the topics with their ends, or with the reason why those are unknown. Files report none."""
+        cluster = settings.cluster
+        read = settings.read
+        existing: list[str] = []
+        if self.patterns:
+            is_snapshot = isinstance(cluster, BackupSnapshot)
+            existing = cluster.topics if is_snapshot else topic_names(cluster, read.config, read.isolation_level)
+        names = selected_topics(existing, self.include, self.exclude) if self.has_many else self.include
+        if settings.is_offline:
+            return dict.fromkeys(names)
+        found: dict[str, Offsets | Exception | None] = {}
+        for name, answer in topic_ends(names, cluster, read.config, read.isolation_level).items():
+            if not isinstance(answer, Exception):
+                topic_id, ends = answer
+                found[name] = Offsets(ends, topic_id)
+            elif not is_missing_topic(answer):
+                found[name] = answer
+            elif name in self.include:
+                found[name] = BrokerError("the topic does not exist", _MISSING_TOPIC)
+        return found
+
+    def warn_of_unused_patterns(self, names: list[str]) -> None:
+        for pattern in self.patterns:
+            if not selected_topics(names, [pattern], []):
+                log.warning("no topic matches `%s`\nhint: only `*` is special, and stands for any text", pattern)
+
+
+def _names(argument: str, given: object) -> list[str]:
+    names = [given] if isinstance(given, str) else given
+    if not isinstance(names, Collection) or not all(isinstance(name, str) for name in names):
+        raise MisuseError(f"`{argument}` has the wrong type", hint=ORDER_HINT if argument == "topic" else None)
+    return list(names)
