@@ -40,4 +40,4 @@ def _load(role: str) -> ModuleType:
     return import_module(f"headwater.{MODULES[role]}")
 
 
-getattr(_headwater, "provide", id)(_load)
+_headwater.provide(_load)

@@ -126,6 +126,11 @@ impl ReaderGroup {
         Some(error.context(&context).and_hint((!error.retriable()).then_some(hint)))
     }
 
+    /// Returns whether the last commit has failed.
+    pub fn is_failing(&self) -> bool {
+        self.commits.lock().retry_at.is_some()
+    }
+
     async fn send(&self, stored: &BTreeMap<String, StoredOffsets>) -> Result<(), ClientError> {
         // A commit names its topic. The offsets of a deleted topic would release the records of its successor.
         let names = Vec::from_iter(stored.keys().map(String::as_str));

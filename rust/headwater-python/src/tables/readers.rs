@@ -153,6 +153,11 @@ impl ReaderGroup {
         self.warnings_of(py, async { Vec::from_iter(group.commit(&stored, is_last).await) })
     }
 
+    #[getter]
+    fn is_failing(&self) -> PyResult<bool> {
+        Ok(self.group.checked(NAME)?.is_failing())
+    }
+
     fn hold_retention(
         &self,
         py: Python<'_>,
