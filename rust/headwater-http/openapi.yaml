@@ -136,10 +136,14 @@ paths:
         - $ref: "#/components/parameters/partitions"
         - $ref: "#/components/parameters/start"
         - $ref: "#/components/parameters/end"
+        - $ref: "#/components/parameters/search"
+        - $ref: "#/components/parameters/search_in"
+        - $ref: "#/components/parameters/filter"
+        - {name: report, in: query, description: "Appends a line feed and one line of JSON, with `warnings` and `error`. The file is only complete if `error` is null. For browsers, which cannot read trailers.", schema: {type: boolean, default: false}}
         - {name: columns, in: query, description: "Names of columns, separated by commas. With a format, those of the record begin with `__`, and `__fields` selects all fields.", schema: {type: string}}
-        - {name: value_format, in: query, description: Decodes the values., schema: {$ref: "#/components/schemas/Format"}}
-        - {name: key_format, in: query, description: Decodes the keys., schema: {$ref: "#/components/schemas/Format"}}
-        - {name: envelope, in: query, description: Reads the row inside each value., schema: {enum: [connect, debezium]}}
+        - {name: value_format, in: query, description: "Gives the columns of `headwater.scan` with this format and `include_metadata`.", schema: &readAs {anyOf: [$ref: "#/components/schemas/Format", enum: [bytes, csv]]}}
+        - {name: key_format, in: query, description: Decodes the keys., schema: *readAs}
+        - {name: envelope, in: query, description: Reads the row inside each value., schema: {enum: [auto, none, connect, debezium]}}
         - {name: value_schema, in: query, description: "Turns the fields of JSON values into columns: `infer`, or a schema like `id BIGINT, name STRING`.", schema: {type: string}}
         - {name: exact_text, in: query, description: "Writes all text of CSV exactly. Otherwise, text that a spreadsheet would run as a formula begins with an apostrophe.", schema: {type: boolean, default: false}}
         - {name: encoding, in: query, description: "How CSV and JSON Lines show keys, values and headers. `utf8` fails at bytes that are not text.", schema: {enum: [utf8, base64], default: utf8}}
@@ -275,7 +279,7 @@ paths:
       summary: Change settings of a topic
       requestBody: &changes
         required: true
-        description: New values by name. `null` restores the default.
+        description: New values by name. `null` restores the default. A setting in `.ms` also takes a duration like `7d`.
         content: {application/json: {schema: {type: object, additionalProperties: {type: [string, number, boolean, "null"]}}}}
       responses: *done
   /api/v1/cleanup-policies:
@@ -365,8 +369,9 @@ paths:
                     type: array
                     items:
                       allOf: [$ref: "#/components/schemas/Partition", $ref: "#/components/schemas/Lag"]
-                      required: [committed, start_offset, end_offset, member, members]
+                      required: [committed, start_offset, end_offset, missed, member, members]
                       properties:
+                        missed: {type: integer}
                         committed: {type: [integer, "null"], description: "In a share group, the oldest unfinished record."}
                         start_offset: {type: [integer, "null"]}
                         end_offset: {type: [integer, "null"]}
@@ -453,6 +458,7 @@ paths:
                 properties:
                   verdict: {enum: [healthy, degraded, unavailable]}
                   reasons: {type: array, items: {type: string}}
+                  missing_permission: {type: [string, "null"], description: "Without it, the check is incomplete, which is the last of the reasons."}
                   nodes: {type: array, items: {type: object, required: [id, address, state, rack, controller, voter]}}
         default: {$ref: "#/components/responses/Error"}
   /api/v1/partitions:
@@ -1023,7 +1029,7 @@ components:
     start:
       name: start
       in: query
-      description: "`earliest`, `latest`, an offset, `-5` for five before the end, offsets by partition like `0:17,1:4`, the `next` of a page, a time like `2026-07-01T12:00:00Z`, or `@MILLISECONDS`. A time whose records have expired is an error."
+      description: "`earliest`, `latest`, an offset, `-5` for five before the end, offsets by partition like `0:17,1:4`, the `next` of a page, a time like `2026-07-01T12:00:00Z`, or `@MILLISECONDS`. A time applies to each record; one whose records have expired is an error."
       schema: {type: string}
     end: {name: end, in: query, description: "Like `start`, but exclusive.", schema: {type: string}}
     search: {name: search, in: query, description: "Only records that contain this text, in upper or lower case. Escapes in JSON are resolved first.", schema: {type: string, maxLength: 1000}}
@@ -1151,7 +1157,7 @@ components:
       required: [records, next, complete, scanned, topic_id, warnings]
       properties:
         records: {type: array, items: {$ref: "#/components/schemas/Record"}}
-        next: {type: string, description: "Offsets by partition, `@`, and the id of the topic. The `start` of the next page, or its `end` with `order=newest`."}
+        next: {type: string, description: "Offsets by partition, `@`, the id of the topic, and `~` with a time if the position had one. The `start` of the next page, or its `end` with `order=newest`."}
         complete: {type: boolean, description: Whether no records are left in the range. A page can be empty and incomplete.}
         topic_id: {type: string, description: "Changes when the topic is deleted and created again, which makes earlier offsets meaningless."}
         scanned: {type: integer, description: How many records were examined.}
@@ -1189,9 +1195,10 @@ components:
         lag_seconds: {type: [number, "null"], description: The age of the first unread record. Needs `read` on the topic.}
     TotalLag:
       type: object
-      required: [lag, lag_exact, lag_seconds, lag_seconds_exact]
+      required: [lag, missed, lag_exact, lag_seconds, lag_seconds_exact]
       properties:
         lag: {type: integer, description: The sum over the partitions whose lag is known.}
+        missed: {type: integer, description: The part of `lag` that was deleted unread. 0 in a share group.}
         lag_exact: {type: boolean, description: "`false` means at least `lag`: a partition has records but no committed offset, or its leader does not answer."}
         lag_seconds: {type: number, description: The largest known age of a first unread record.}
         lag_seconds_exact: {type: boolean, description: "`false` means at least `lag_seconds`."}

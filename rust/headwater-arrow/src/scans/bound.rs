@@ -151,6 +151,12 @@ impl ScanBound {
         Some(offsets + &self.topic_id.map(|id| format!("@{id}")).unwrap_or_default())
     }
 
+    /// Returns offsets together with their time, as one text that [`FromStr`] accepts.
+    pub fn cursor_text(&self) -> String {
+        let time = self.time_ms.map(|time_ms| format!("~{time_ms}"));
+        self.offsets_text().unwrap_or_default() + &time.unwrap_or_default()
+    }
+
     /// Returns the limit on the offsets of a partition that holds the offsets `visible`.
     pub fn offset_in(&self, partition: i32, visible: &Range<i64>) -> Option<i64> {
         match self.offsets.as_ref()? {
@@ -192,9 +198,14 @@ impl FromStr for ScanBound {
     type Err = BoundError;
 
     /// Parses `earliest`, `latest`, `17`, `-5`, `0:17,1:4`, `{"0": 17, "1": 4}`, or a time as [`parse_time`] does.
-    /// Offsets by partition may end with `@TOPIC_ID`, and each may be followed by `/LAST_RECORD`.
+    /// Offsets by partition may end with `@TOPIC_ID`, and each may be followed by `/LAST_RECORD`. `~MILLISECONDS` after
+    /// offsets adds a time.
     fn from_str(text: &str) -> Result<ScanBound, BoundError> {
         let text = text.trim();
+        if let Some((offsets, time_ms)) = text.split_once('~') {
+            let time = ScanBound::time(time_ms.parse().map_err(|_| BoundError::Syntax)?);
+            return offsets.parse::<ScanBound>()?.and(time);
+        }
         match (text, text.parse()) {
             ("earliest", _) => return Ok(ScanBound::EARLIEST),
             ("latest" | "-0", _) => return Ok(ScanBound::LATEST),

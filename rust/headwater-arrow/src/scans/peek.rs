@@ -24,7 +24,7 @@ use crate::tables::poll::decode_fetched;
 use crate::tables::projection::{Column, Projection};
 use crate::tables::value_decoder::schema_header;
 
-/// How many partitions [`Peek::read`] samples, and how many offsets at the start and at the end of each.
+/// How many partitions [`read_ends`] samples, and how many offsets at the start and at the end of each.
 const PARTITIONS_MAX: usize = 8;
 const OFFSETS_PER_END: i64 = 10;
 /// If the first and last records differ in format, [`sample_topic`] also reads this many evenly spaced windows of this
@@ -46,19 +46,11 @@ impl Peek {
         source: &mut dyn TopicSource,
         read_cache: &mut ReadCache,
     ) -> Result<Peek, ScanError> {
-        let extent = plan.extent_in(source)?;
         let mut batches = Vec::new();
-        // The fetch of the first records often brings the last ones too.
-        for ranges in ends(extent.ranges(), |_| OFFSETS_PER_END) {
-            let result = read(&all_values(plan), &extent, &ranges, source, read_cache, &mut |_, batch| {
-                batches.push(batch);
-                Ok(true)
-            });
-            // A query may not need the damaged part of a backup. If it does, its own read reports the damage.
-            if !matches!(result, Err(ScanError::Backup(_))) {
-                result?;
-            }
-        }
+        read_ends(plan, source, read_cache, &mut |_, batch| {
+            batches.push(batch);
+            Ok(true)
+        })?;
         Ok(Peek(batches))
     }
 
@@ -67,6 +59,25 @@ impl Peek {
         let bytes: usize = self.0.iter().flat_map(values).map(|(value, _)| value.len()).sum();
         bytes / self.0.iter().map(RecordBatch::num_rows).sum::<usize>().max(1)
     }
+}
+
+/// Passes the first and the last records of the longest partitions to `visit`.
+fn read_ends(
+    plan: &ScanPlan,
+    source: &mut dyn TopicSource,
+    read_cache: &mut ReadCache,
+    visit: &mut dyn FnMut(i32, RecordBatch) -> Result<bool, DecodeError>,
+) -> Result<(), ScanError> {
+    let extent = plan.extent_in(source)?;
+    // The fetch of the first records often brings the last ones too.
+    for ranges in ends(extent.ranges(), |_| OFFSETS_PER_END) {
+        let result = read(&all_values(plan), &extent, &ranges, source, read_cache, visit);
+        // A query may not need the damaged part of a backup. If it does, its own read reports the damage.
+        if !matches!(result, Err(ScanError::Backup(_))) {
+            result?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the first and the last offsets of the longest ranges. `length` maps the number of these ranges to the number
@@ -99,9 +110,7 @@ pub fn sample_topic(
     if !recognizer.needs_values() {
         return Ok(());
     }
-    for batch in Peek::read(plan, source, read_cache)?.0 {
-        add_values(recognizer, &batch)?;
-    }
+    read_ends(plan, source, read_cache, &mut |_, batch| add_values(recognizer, &batch).map(|()| true))?;
     if !recognizer.needs_larger_sample() {
         return Ok(());
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::Path;
 use axum::response::NoContent;
+use headwater_arrow::parse_duration;
 use headwater_client::ErrorCode;
 use headwater_client::admin::{ConfigChange, ConfigResource};
 use serde::Deserialize;
@@ -19,7 +20,17 @@ use crate::request::JsonBody;
 /// The value of a setting, given as a string, a number or a boolean.
 #[derive(Deserialize)]
 #[serde(try_from = "Box<RawValue>")]
-pub(crate) struct Setting(pub(super) String);
+pub(crate) struct Setting(String);
+
+impl Setting {
+    /// Returns the value that the cluster expects for the setting `name`. Milliseconds may be a duration like `7d`.
+    pub(super) fn value(self, name: &str) -> String {
+        let has_unit = name.ends_with(".ms") && self.0.trim_end().ends_with(char::is_alphabetic);
+        let duration = has_unit.then(|| parse_duration(&self.0).ok()).flatten();
+        let whole = duration.filter(|duration| duration.subsec_nanos() % 1_000_000 == 0);
+        whole.map_or(self.0, |duration| duration.as_millis().to_string())
+    }
+}
 
 impl TryFrom<Box<RawValue>> for Setting {
     type Error = &'static str;
@@ -96,7 +107,7 @@ async fn describe(call: &Call, resource: ConfigResource) -> Answer {
 
 async fn alter(call: &Call, resource: ConfigResource, JsonBody(changes): Changes) -> Done {
     let changes = changes.into_iter().map(|(name, value)| match value {
-        Some(Setting(value)) => ConfigChange::Set(name, value),
+        Some(setting) => ConfigChange::Set(name.clone(), setting.value(&name)),
         None => ConfigChange::Delete(name),
     });
     call.admin.alter_configs_checked(resource, changes.collect(), false).await?;

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::Path;
 use axum::response::NoContent;
 use headwater_arrow::ScanBound;
-use headwater_client::admin::GroupLag;
+use headwater_client::admin::{GroupLag, PartitionLag};
 use headwater_client::{ErrorCode, OffsetAndMetadata};
 use headwater_record::TopicPartition;
 use serde::Deserialize;
@@ -19,6 +19,14 @@ use crate::records::range::Partitions;
 use crate::request::JsonBody;
 use crate::{budgets, lag, reset};
 
+/// Returns the part of a lag that was deleted unread. A share group counts that as given up instead.
+fn missed(one: &PartitionLag) -> i64 {
+    match (one.committed, &one.log, one.share) {
+        (Some(committed), Some(log), None) => log.start.saturating_sub(committed).max(0),
+        _ => 0,
+    }
+}
+
 fn summary(group: &GroupLag) -> Value {
     let total = group.total();
     let ages = group.partitions.values().map(|one| one.seconds);
@@ -29,6 +37,7 @@ fn summary(group: &GroupLag) -> Value {
         "type": group.type_name(),
         "state": group.state(),
         "lag": total.lag,
+        "missed": group.partitions.values().map(missed).fold(0, i64::saturating_add),
         "lag_exact": total.is_exact,
         "lag_seconds": oldest,
         "lag_seconds_exact": is_age_exact,
@@ -91,6 +100,7 @@ pub(crate) async fn describe(call: AdminCall, Path(id): Path<String>) -> Answer 
             "start_offset": one.log.as_ref().map(|log| log.start),
             "end_offset": one.end(),
             "lag": one.lag(),
+            "missed": missed(one),
             "lag_seconds": one.seconds,
             "member": one.member,
             "members": one.members(),
@@ -171,6 +181,11 @@ pub(crate) async fn reset(
     if call.app.config.read_only && !reset.preview {
         return Err(Error::read_only());
     }
+    // The search for a time reads records.
+    let _slot = match reset.to.time_ms {
+        Some(_) => Some(call.reserve(budgets::PAGE_BYTES).await?),
+        None => None,
+    };
     let topic = call.topic(&reset.topic).await?;
     let partitions = reset.partitions.map(|chosen| chosen.0);
     let moves = reset::plan(&call.admin, &group, &topic, partitions, &reset.to).await?;

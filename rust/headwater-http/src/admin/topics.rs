@@ -165,7 +165,7 @@ pub(crate) async fn create(
     if [partitions, replication_factor.map(i32::from)].into_iter().flatten().any(|count| count < 1) {
         return Err(Error::unprocessable("`partitions` and `replication_factor` must be at least 1"));
     }
-    let configs = configs.into_iter().map(|(name, value)| (name, value.0)).collect();
+    let configs = configs.into_iter().map(|(name, setting)| (name.clone(), setting.value(&name))).collect();
     let topic =
         NewTopic { name: name.clone(), partitions, replication_factor, configs, ..NewTopic::default() };
     let created = only(call.admin.create_topics(&[topic], false).await?)?;

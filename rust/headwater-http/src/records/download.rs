@@ -10,14 +10,16 @@ use axum::extract::{Path, Query};
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, TRAILER};
 use axum::http::{HeaderMap, HeaderName, StatusCode, Version};
 use axum::response::{IntoResponse, Response};
-use headwater_arrow::sources::ClusterSources;
+use headwater_arrow::sources::{ClusterSources, Source};
 use headwater_arrow::{
-    BadRows, BatchLimits, BytesAsText, DecodeError, Decoding, Download, DownloadError, Envelope, FieldSource,
-    FileFormat, Format, Interruption, ScanBound, ScanError, ScanPlan, SourceError, TableOptions,
+    Ambiguity, BadRows, BatchLimits, BytesAsText, DecodeError, Download, DownloadError, Envelope,
+    FieldSource, FileFormat, Format, Interruption, PartArguments, ReadAs, ReadCache, Recognizer, ScanBound,
+    ScanError, ScanPlan, Search, SearchIn, Selector, SourceError, TableArguments, TableOptions, sample_topic,
 };
 use headwater_client::{ClientError, ErrorCode, IsolationLevel};
 use hyper::body::Frame;
 use serde::Deserialize;
+use serde_json::json;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -39,6 +41,9 @@ pub(crate) struct Parameters {
     partitions: Option<Partitions>,
     start: ScanBound,
     end: ScanBound,
+    search: Option<String>,
+    search_in: SearchIn,
+    filter: Option<String>,
     columns: Option<String>,
     value_schema: Option<String>,
     value_format: Option<String>,
@@ -48,6 +53,8 @@ pub(crate) struct Parameters {
     encoding: BytesAsText,
     exact_text: bool,
     isolation_level: IsolationLevel,
+    /// Appends a line with the warnings and the error, because scripts in a browser cannot read trailers.
+    report: bool,
 }
 
 fn parsed<T: std::str::FromStr<Err = String>>(name: &str, text: &Option<String>) -> Result<Option<T>> {
@@ -62,26 +69,35 @@ impl Parameters {
             }
             None => None,
         };
-        let format = parsed("value_format", &self.value_format)?.or(envelope.and(Some(Format::Auto)));
-        let decoding = Decoding {
-            value: format.unwrap_or_default().into(),
-            key: parsed::<Format>("key_format", &self.key_format)?.map(Into::into),
-            envelope,
-            registry: Some(super::decoders::schemas(call)),
-            limit: super::decoders::limit(call),
-            ..Decoding::default()
+        let implied = match (envelope, &self.value_schema) {
+            (Some(_), _) => Some(Format::Auto),
+            (None, schema) => schema.as_ref().map(|_| Format::Json),
         };
-        let fields = match self.value_schema.as_deref() {
-            None if format.is_none() => None,
-            None | Some("infer") => Some(FieldSource::Records { sample: None }),
-            Some(schema) => Some(FieldSource::parse(schema).map_err(Error::invalid)?),
-        };
-        if self.bad_rows.is_some() && fields.is_none() && decoding.key.is_none() {
-            return Err(Error::invalid("`bad_rows` needs typed values").hint("add `value_format`"));
-        }
+        let format = parsed::<ReadAs>("value_format", &self.value_format)?.or(implied.map(ReadAs::Decoded));
+        let schema = self.value_schema.as_deref().filter(|schema| *schema != "infer");
+        let types = schema.map(FieldSource::parse).transpose().map_err(Error::invalid)?;
         let columns =
             self.columns.as_ref().map(|names| names.split(',').map(|name| name.trim().to_owned()).collect());
-        Ok(TableOptions { columns, fields, bad_rows: self.bad_rows, decoding, ..TableOptions::default() })
+        let arguments = TableArguments {
+            columns,
+            value: PartArguments { format, definition: None, types },
+            key: PartArguments {
+                format: parsed("key_format", &self.key_format)?,
+                definition: None,
+                types: None,
+            },
+            envelope,
+            bad_rows: self.bad_rows,
+            surveys: self.value_format.is_some(),
+            ..TableArguments::default()
+        };
+        let mut table = arguments.into_options().map_err(Error::invalid)?;
+        if self.bad_rows.is_some() && table.fields.is_none() && table.decoding.key.is_none() {
+            return Err(Error::invalid("`bad_rows` needs typed values").hint("add `value_format`"));
+        }
+        table.decoding.registry = Some(super::decoders::schemas(call));
+        table.decoding.limit = super::decoders::limit(call);
+        Ok(table)
     }
 }
 
@@ -111,13 +127,16 @@ pub(crate) async fn download(
     // Reserve the memory before parsing, because parsed columns and schemas are much larger than their text.
     let slot = call.reserve(DOWNLOAD_BYTES).await?;
     let mut table = parameters.table(&call)?;
+    let search =
+        Search::new(parameters.search.as_deref(), parameters.search_in, parameters.filter.as_deref())
+            .map_err(Error::invalid)?;
     call.topic(&topic).await?;
     let env = call.app.env.clone();
     let (sender, pieces) = mpsc::channel(1);
     let own_env = env.clone();
     let client = sender.clone();
     let deadline = env.now() + DURATION_MAX;
-    let plan = ScanPlan {
+    let mut plan = ScanPlan {
         start: parameters.start,
         end: parameters.end,
         partitions: parameters.partitions.map(|partitions| partitions.0.into_iter().collect()),
@@ -136,14 +155,21 @@ pub(crate) async fn download(
     };
     table.decoding.registry =
         table.decoding.registry.map(|schemas| schemas.with_interrupt(plan.interrupt.clone()));
+    // As in a page, a record that cannot be decoded is searched as bytes.
+    let bad_rows = parameters.bad_rows.or(Some(BadRows::Column));
+    plan.selector = search.map(|search| Selector::new(search, &table.decoding, bad_rows));
     let disposition = format!("attachment; filename=\"{topic}.{extension}\"");
     // Encode the first piece before responding, so that an early error can still set the HTTP status.
     let begin = move || {
-        let mut download = begin(&call, &topic, parameters.isolation_level, plan, &table, format)?;
+        let mut source = open(&call, &topic, parameters.isolation_level, &plan)?;
+        if parameters.value_format.is_some() {
+            table = recognized(table, &plan, &mut source)?;
+        }
+        let mut download = Download::begin(plan, source, &table, format)?;
         Ok::<_, Error>((download.next_piece()?, download, slot))
     };
     let (first, mut download, slot) = env.blocking(begin).await?;
-    let warnings = take_warnings(&mut download);
+    let warnings = if parameters.report { HeaderMap::new() } else { take_warnings(&mut download) };
     drop(env.blocking(move || {
         let mut piece = Ok(first);
         while let Ok(Some(bytes)) = piece {
@@ -152,8 +178,13 @@ pub(crate) async fn download(
             }
             piece = download.next_piece();
         }
-        let last = piece.map(|_| Frame::trailers(take_warnings(&mut download)));
-        sender.blocking_send(last.map_err(Error::from)).ok();
+        let mut outcome = piece.map(drop).map_err(Error::from);
+        if parameters.report {
+            let report = json!({ "warnings": download.take_warnings(), "error": outcome.err() });
+            sender.blocking_send(Ok(Frame::data(format!("\n{report}").into()))).ok();
+            outcome = Ok(());
+        }
+        sender.blocking_send(outcome.map(|()| Frame::trailers(take_warnings(&mut download)))).ok();
         drop(slot);
     }));
     let headers = [(CONTENT_TYPE, media_type), (CONTENT_DISPOSITION, &disposition), (TRAILER, WARNING_FIELD)];
@@ -191,19 +222,20 @@ fn take_warnings(download: &mut Download) -> HeaderMap {
     values.map(|value| (HeaderName::from_static(WARNING_FIELD), value)).collect()
 }
 
-fn begin(
-    call: &Call,
-    topic: &str,
-    isolation_level: IsolationLevel,
-    plan: ScanPlan,
-    table: &TableOptions,
-    format: FileFormat,
-) -> Result<Download> {
+fn open(call: &Call, topic: &str, isolation_level: IsolationLevel, plan: &ScanPlan) -> Result<Source> {
     let consumer =
         ClusterSources::consumer(call.env.clone(), call.brokers(), consumer_config(call, isolation_level))?;
     let source = ClusterSources::new(consumer, Handle::current()).of_topic(topic, &*plan.interrupt);
-    let source = source.map_err(Error::not_ready)?.ok_or_else(|| Error::not_ready("the topic is gone"))?;
-    Ok(Download::begin(plan, source, table, format)?)
+    source.map_err(Error::not_ready)?.ok_or_else(|| Error::not_ready("the topic is gone"))
+}
+
+/// Lets a sample of the values decide what the options leave open, as a scan in Python does.
+fn recognized(table: TableOptions, plan: &ScanPlan, source: &mut Source) -> Result<TableOptions, ScanError> {
+    let Some(choices) = table.open_choices() else { return Ok(table) };
+    let mut recognizer = Recognizer::new(&table.decoding, choices);
+    sample_topic(&mut recognizer, plan, &mut **source, &mut ReadCache::default())?;
+    let ambiguous = |ambiguity| ScanError::Ambiguous { topic: source.topic().name.clone(), ambiguity };
+    Ok(table.recognized(&recognizer.finish().map_err(ambiguous)?))
 }
 
 fn ascii(text: &str) -> String {
@@ -218,9 +250,8 @@ impl From<DownloadError> for Error {
         match error {
             DownloadError::Scan(error) => error.into(),
             DownloadError::TooLarge(_) => Self::unprocessable(error),
-            DownloadError::NotText(_) => {
-                Self::unprocessable(error).hint("add `encoding=base64`, or download Arrow or Parquet")
-            }
+            DownloadError::NotText(_) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, "NOT_TEXT", error)
+                .hint("add `encoding=base64`, or download Arrow or Parquet"),
             _ => Self::invalid(error).hint("check `columns` and `value_schema`, or choose another format"),
         }
     }
@@ -246,10 +277,13 @@ impl From<ScanError> for Error {
             ScanError::UnknownPartitions { .. } => {
                 Self::new(StatusCode::NOT_FOUND, "UNKNOWN_PARTITION", error)
             }
-            ScanError::Reversed
-            | ScanError::Columns(_)
-            | ScanError::Ambiguous { .. }
-            | ScanError::DamagedPin => Self::invalid(error),
+            ScanError::Ambiguous { ambiguity: Ambiguity::PartialEvents | Ambiguity::MixedEvents, .. } => {
+                Self::new(StatusCode::UNPROCESSABLE_ENTITY, "AMBIGUOUS_ENVELOPE", error)
+            }
+            ScanError::Ambiguous { .. } => {
+                Self::new(StatusCode::UNPROCESSABLE_ENTITY, "AMBIGUOUS_FORMAT", error)
+            }
+            ScanError::Reversed | ScanError::Columns(_) | ScanError::DamagedPin => Self::invalid(error),
             ScanError::Backup(_) | ScanError::Host(_) | ScanError::Interrupted(_) => Self::not_ready(error),
         }
     }

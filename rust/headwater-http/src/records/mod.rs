@@ -7,7 +7,6 @@ pub(crate) mod page;
 pub(crate) mod produce;
 pub(crate) mod range;
 pub(crate) mod tail;
-mod text;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,43 +14,29 @@ use std::io;
 use axum::http::StatusCode;
 use decoders::{Decoded, Decoders};
 use futures_util::{StreamExt, stream};
-use headwater_arrow::{BadRows, FieldFilter};
+use headwater_arrow::{BadRows, SearchIn};
 use headwater_client::admin::Uncommitted;
 use headwater_client::json::LocatedRecord;
 use headwater_client::{ConsumerConfig, FetchedPartition, IsolationLevel};
-use headwater_error::{Explain, Explanation};
+use headwater_error::Explain;
 use headwater_record::RecordView;
 use headwater_security::memory::Memory;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::value::RawValue;
-use text::Text;
 
 use crate::App;
 use crate::callers::{CALL_TIMEOUT, Caller};
 use crate::error::{Error, Result};
 
-const SEARCH_CHARACTERS_MAX: usize = 1000;
 /// For how many partitions the states of transactions are requested at a time.
 const PARTITIONS_AT_ONCE: usize = 4;
 /// The largest JSON of a record. Control characters take six bytes each, and compress to almost nothing.
 const JSON_BYTES_MAX: usize = 12 << 20;
 
-#[derive(Clone, Copy, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum SearchIn {
-    #[default]
-    All,
-    Key,
-    Value,
-    Headers,
-}
-
-/// Selects the records that contain a text and pass a filter.
+/// Decodes the records of a page or a tail, and selects them by the rule that scans and downloads use.
 struct Search {
     memory: Memory,
-    text: Option<Text>,
-    place: SearchIn,
-    filter: Option<FieldFilter>,
+    rule: Option<headwater_arrow::Search>,
     decoders: Option<Decoders>,
     /// The end and the state of the current batches that are not committed, by partition and first offset.
     uncommitted: BTreeMap<(i32, i64), (i64, Uncommitted)>,
@@ -65,23 +50,8 @@ impl Search {
         decoders: Option<Decoders>,
         memory: Memory,
     ) -> Result<Self> {
-        for (name, text) in [("search", text), ("filter", filter)] {
-            if text.is_some_and(|text| text.chars().count() > SEARCH_CHARACTERS_MAX) {
-                return Err(Error::invalid(format!(
-                    "`{name}` has more than {SEARCH_CHARACTERS_MAX} characters"
-                )));
-            }
-        }
-        let text = match text {
-            Some(text) if !text.is_empty() => Some(Text::new(text).map_err(Error::malformed)?),
-            _ => None,
-        };
-        let invalid = |reason: Explanation| Error::invalid(reason.between("`filter` ", ""));
-        let filter = match filter {
-            Some(text) if !text.trim().is_empty() => Some(text.parse().map_err(invalid)?),
-            _ => None,
-        };
-        Ok(Self { text, place, filter, decoders, uncommitted: BTreeMap::new(), memory })
+        let rule = headwater_arrow::Search::new(text, place, filter).map_err(Error::invalid)?;
+        Ok(Self { rule, decoders, uncommitted: BTreeMap::new(), memory })
     }
 
     /// Finds the open and aborted records in the responses that are searched next.
@@ -132,25 +102,12 @@ impl Search {
             value: value.as_deref().map(str::as_bytes).or(record.value),
             ..record
         });
-        let is_match = self.matches(&shown)
-            && self.filter.as_ref().is_none_or(|filter| filter.matches(shown.key, shown.value));
-        if !is_match {
+        if self.rule.as_ref().is_some_and(|rule| !rule.matches(&shown)) {
             return None;
         }
         let bytes_max = self.memory.limit(JSON_BYTES_MAX);
         let transaction = self.transaction(fetched.partition, record.offset);
         Some(to_json(fetched, record, decoded, transaction, bytes_max))
-    }
-
-    fn matches(&self, record: &RecordView<'_>) -> bool {
-        let Some(text) = &self.text else { return true };
-        let has = |place, bytes: Option<&[u8]>| {
-            [SearchIn::All, place].contains(&self.place) && bytes.is_some_and(|bytes| text.is_in(bytes))
-        };
-        let mut of_headers = record.headers.iter().flat_map(|header| [Some(header.key), header.value]);
-        has(SearchIn::Key, record.key)
-            || has(SearchIn::Value, record.value)
-            || of_headers.any(|bytes| has(SearchIn::Headers, bytes))
     }
 }
 

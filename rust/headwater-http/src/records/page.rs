@@ -9,7 +9,7 @@
 //! smaller window if the response does not cover all of it.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -135,11 +135,12 @@ pub(crate) async fn read(
     let end = end.unwrap_or(ScanBound::LATEST);
     let mut selection =
         Selection::find(&call, &topic, partitions.as_ref(), (&start, &end), isolation_level).await?;
-    let mut next = match order {
-        Order::Oldest => selection.unread(&start, &ScanBound::EARLIEST)?,
-        Order::Newest => selection.unread(&end, &ScanBound::LATEST)?,
+    let (place, unnamed) = match order {
+        Order::Oldest => (&start, ScanBound::EARLIEST),
+        Order::Newest => (&end, ScanBound::LATEST),
     };
-    let page = Page::new(&selection.ranges, order, limit, search);
+    let mut next = selection.unread(place, &unnamed)?;
+    let page = Page::new(&selection, order, limit, search);
     let (page, slot) = fill(&call, (page, slot), &mut selection, isolation_level).await?;
     next.extend(page.next());
     let answer = Answer {
@@ -147,7 +148,7 @@ pub(crate) async fn read(
             && page.partitions.values().all(|partition| partition.unread.is_empty()),
         records: page.records.into_values().map(|record| record.json).collect::<Result<_>>()?,
         topic_id: selection.topic_id.to_string(),
-        next: selection.cursor(&next),
+        next: selection.cursor(&next, place.time_ms),
         scanned: page.scanned,
         warnings: page.warnings.and(selection.warnings),
     };
@@ -215,6 +216,7 @@ struct Page {
     order: Order,
     limit: usize,
     search: Search,
+    times: RangeInclusive<i64>,
     partitions: BTreeMap<i32, Partition>,
     /// By rank, partition, and the order of reading.
     records: BTreeMap<(i64, i32, i64), Match>,
@@ -248,7 +250,7 @@ impl Match {
 }
 
 impl Page {
-    fn new(ranges: &BTreeMap<i32, Range<i64>>, order: Order, limit: usize, search: Search) -> Self {
+    fn new(Selection { ranges, times, .. }: &Selection, order: Order, limit: usize, search: Search) -> Self {
         let window = (limit / ranges.len() + 1) as i64;
         let partition = |unread| Partition { unread, rank: i64::MIN, window, is_stopped: false };
         let partitions = ranges.iter().map(|(index, range)| (*index, partition(range.clone()))).collect();
@@ -256,6 +258,7 @@ impl Page {
             order,
             limit,
             search,
+            times: times.clone(),
             partitions,
             records: BTreeMap::new(),
             bytes: 0,
@@ -313,6 +316,9 @@ impl Page {
                 self.scanned += 1;
                 let offset = record.offset;
                 let timestamp = record.timestamp;
+                if !self.times.contains(&timestamp) {
+                    return Ok(Some((offset + 1, None)));
+                }
                 let found = self.search.select(fetched, record).map(|json| Match { offset, timestamp, json });
                 return Ok(Some((offset + 1, found)));
             }

@@ -1,11 +1,14 @@
 //! Turns the parameters `partitions`, `start` and `end` into offsets.
+//!
+//! Timestamps can be out of order, and the time index also counts transaction markers. So a time only rules out the
+//! offsets before a start. As in a scan, readers compare the timestamp of each record with [`Selection::times`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use headwater_arrow::sources::Cluster;
-use headwater_arrow::{Loss, LossKind, OffsetBound, ScanBound};
+use headwater_arrow::{Loss, LossKind, OffsetBound, ScanBound, ScanPlan};
 use headwater_client::admin::{OffsetSpec, TopicDescription};
 use headwater_client::checkpoint::{TopicState, resume};
 use headwater_client::{Admin, ErrorCode, IsolationLevel};
@@ -36,6 +39,8 @@ pub(crate) struct Selection {
     pub(crate) topic_id: Uuid,
     /// The offsets to read in each partition whose leader has answered. At least one has.
     pub(crate) ranges: BTreeMap<i32, Range<i64>>,
+    /// The timestamps of the records to read.
+    pub(crate) times: RangeInclusive<i64>,
     /// The other partitions.
     pub(crate) unavailable: BTreeSet<i32>,
     pub(crate) warnings: Warnings,
@@ -62,7 +67,7 @@ impl Selection {
 
     /// Returns what a read from the time in `start` has lost in the available partitions.
     async fn expired(&self, admin: &Admin, start: &ScanBound) -> Result<Vec<Loss>> {
-        if start.time_ms.is_none() {
+        if start.time_ms.is_none() || start.offsets.is_some() {
             return Ok(Vec::new());
         }
         let mut warnings = Warnings::default();
@@ -90,6 +95,8 @@ impl Selection {
         (start, end): (&ScanBound, &ScanBound),
         isolation: IsolationLevel,
     ) -> Result<Self> {
+        let times = ScanPlan { start: start.clone(), end: end.clone(), ..ScanPlan::default() }.times();
+        let end = &if end.offsets.is_some() { end.clone() } else { ScanBound::LATEST };
         let topic = described.name.as_str();
         let all = 0..described.partitions.len() as i32;
         let chosen = partitions.map_or_else(|| all.clone().collect(), |partitions| partitions.0.clone());
@@ -147,6 +154,7 @@ impl Selection {
             topic_id: described.topic_id,
             unavailable: chosen.into_iter().filter(|index| !ranges.contains_key(index)).collect(),
             ranges,
+            times,
             warnings,
         })
     }
@@ -155,9 +163,10 @@ impl Selection {
         TopicPartition::new(Arc::clone(&self.topic), partition)
     }
 
-    /// Returns the `start` or `end` with which a later request continues at these offsets.
-    pub(super) fn cursor(&self, offsets: &BTreeMap<i32, i64>) -> String {
-        ScanBound::continuing(offsets.clone(), self.topic_id).offsets_text().unwrap_or_default()
+    /// Returns the `start` or `end` with which a later request continues at these offsets. It keeps the time of the
+    /// position that it replaces.
+    pub(super) fn cursor(&self, offsets: &BTreeMap<i32, i64>, time_ms: Option<i64>) -> String {
+        ScanBound { time_ms, ..ScanBound::continuing(offsets.clone(), self.topic_id) }.cursor_text()
     }
 
     pub(crate) fn starts(&self) -> BTreeMap<i32, i64> {
@@ -227,7 +236,7 @@ impl Lookup<'_> {
             let known = match (&place.offsets, place.time_ms) {
                 _ if held.is_empty() => Ok(held.end),
                 (Some(OffsetBound::BeforeEnd(_)), _) => Err(OffsetSpec::Latest),
-                (_, Some(time_ms)) => Err(OffsetSpec::AtTime(time_ms)),
+                (None, Some(time_ms)) => Err(OffsetSpec::AtTime(time_ms)),
                 _ => Ok(place.offset_in(name.partition, held).unwrap_or(unnamed(held))),
             };
             match known {

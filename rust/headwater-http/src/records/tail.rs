@@ -67,6 +67,8 @@ struct Tail {
     search: Search,
     /// The offset after the last examined record of each partition.
     positions: BTreeMap<i32, i64>,
+    /// The time of `start`, which each id keeps.
+    start_ms: Option<i64>,
     polled: VecDeque<FetchedPartition>,
     records_left: u64,
     check_at: Instant,
@@ -167,6 +169,7 @@ impl Tail {
         let starts = selection.starts();
         let mut tail = Self {
             positions: selection.unread(&start, &ScanBound::EARLIEST)?,
+            start_ms: start.time_ms,
             headers,
             has_all_partitions: partitions.is_none(),
             polled: VecDeque::new(),
@@ -219,8 +222,12 @@ impl Tail {
         }
     }
 
+    fn id(&self) -> String {
+        self.selection.cursor(&self.positions, self.start_ms)
+    }
+
     fn event(&self, name: &str, data: &Value) -> String {
-        format!("event: {name}\nid: {}\ndata: {data}\n\n", self.selection.cursor(&self.positions))
+        format!("event: {name}\nid: {}\ndata: {data}\n\n", self.id())
     }
 
     /// Returns the next events, and the tail unless they are the last.
@@ -283,15 +290,13 @@ impl Tail {
                     break;
                 }
                 is_late = self.call.app.env.now() >= turn_ends_at;
-                if let Some(json) = self.search.select(&fetched, record) {
+                if self.selection.times.contains(&record.timestamp)
+                    && let Some(json) = self.search.select(&fetched, record)
+                {
                     let json = json?;
                     self.positions.insert(fetched.partition, record.offset + 1);
                     self.records_left -= 1;
-                    let id = if has_each_id {
-                        format!("id: {}\n", self.selection.cursor(&self.positions))
-                    } else {
-                        String::new()
-                    };
+                    let id = if has_each_id { format!("id: {}\n", self.id()) } else { String::new() };
                     // Writing to a string cannot fail.
                     let _ = write!(piece, "{id}data: {json}\n\n");
                 }
@@ -303,7 +308,7 @@ impl Tail {
             }
         }
         if !has_each_id && piece.pop().is_some() {
-            let _ = write!(piece, "id: {}\n\n", self.selection.cursor(&self.positions));
+            let _ = write!(piece, "id: {}\n\n", self.id());
         }
         Ok(())
     }

@@ -50,6 +50,7 @@ pub(super) fn judge(survey: &Survey<'_>, details: Details) -> ClusterHealth {
             None => cluster.map(|cluster| cluster.controller_id).filter(|id| *id >= 0),
         },
         voters: details.quorum.iter().flat_map(|quorum| quorum.voters.clone()).collect(),
+        missing_permission: details.denied,
         ..ClusterHealth::default()
     };
     let has_quorum = details.quorum.as_ref().is_none_or(|quorum| quorum.leader.is_some());
@@ -314,7 +315,9 @@ impl ClusterHealth {
 
     /// Describes the partitions that `count` counts, if there are any.
     fn partition_reason(&self, condition: &str, count: impl Fn(&TopicHealth) -> usize) -> Option<String> {
-        let affected: Vec<&TopicHealth> = self.topics.iter().filter(|topic| count(topic) > 0).collect();
+        let mut affected: Vec<&TopicHealth> = self.topics.iter().filter(|topic| count(topic) > 0).collect();
+        // The topics of users come before the internal ones.
+        affected.sort_by_key(|topic| topic.name.starts_with('_'));
         let topics = match affected.len() {
             0 => return None,
             1..=TOPICS_NAMED_MAX => listed(affected.iter().map(|topic| &topic.name)),

@@ -65,6 +65,8 @@ pub struct ClusterHealth {
     pub verdict: Verdict,
     /// Why the cluster is not healthy, the most serious reason first.
     pub reasons: Vec<String>,
+    /// A permission without which the check may have missed a problem. It is also the last of the `reasons`.
+    pub missing_permission: Option<&'static str>,
     /// The id of the cluster, if a node has reported it.
     pub cluster_id: Option<String>,
     /// The leader of the metadata quorum.
