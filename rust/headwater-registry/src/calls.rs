@@ -2,18 +2,32 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use headwater_error::Explain;
 use headwater_macros::boxed;
 use headwater_schema::{Format, Schema};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
 use crate::error::{Code, Result};
 use crate::imports::Imports;
+use crate::names::split_context;
 use crate::records::{Content, Reference};
 use crate::request::HEALTH;
 use crate::{Registry, Request, SchemaId, Subject, VersionId};
+
+/// The most items of a list, so that a faulty registry cannot send pages for ever.
+const LIST_ITEMS_MAX: usize = 1_000_000;
+
+/// A list that may have taken several calls.
+pub(crate) struct Pages {
+    pub(crate) items: Vec<Value>,
+    /// False if the registry has no pages, and so may have shortened its answer.
+    pub(crate) is_complete: bool,
+}
 
 /// The answer to a call.
 pub struct Reply<T> {
@@ -96,9 +110,19 @@ impl Candidate {
 }
 
 impl Registry {
-    /// Returns the schema that a record names.
+    /// Returns the schema that a record names. Each context has its own ids, and the record's `subject` chooses one.
     #[boxed]
-    pub async fn schema(&self, id: SchemaId) -> Result<Arc<Schema>> {
+    pub async fn schema(&self, id: SchemaId, subject: &str) -> Result<Arc<Schema>> {
+        if let SchemaId::Number(number) = id {
+            let mut request = Request::new("GET", &["schemas", "ids", &number.to_string()]);
+            request.query.push(("subject".into(), subject.into()));
+            match self.call(request).await {
+                // Confluent's registry then looks in the default context. Others only look in the subject, but a record
+                // may name a schema of any other.
+                Err(error) if self.0.is_remote() && matches!(error.status(), 403 | 404) => {}
+                answer => return self.resolve(&answer?).await,
+            }
+        }
         self.resolve(&self.text_of_id(id).await?.json).await
     }
 
@@ -143,7 +167,8 @@ impl Registry {
         if let Some(subject) = subject {
             request.query.push(("subjectPrefix".into(), subject.to_string()));
         }
-        let mut json = self.call(request.with_flag("deleted", with_deleted)).await?;
+        let pages = self.all_pages(request.with_flag("deleted", with_deleted), Duration::ZERO).await?;
+        let mut json = Value::Array(pages.items);
         if let (Some(subject), Some(versions)) = (subject, json.as_array_mut()) {
             versions.retain(|one| one["subject"] == subject.0);
         }
@@ -215,11 +240,43 @@ impl Registry {
         Ok(Reply { value: expected(&json)?, json })
     }
 
+    /// Returns a whole list, with a `pause` before each further page. Confluent's registry sends at most 1,000 schemas
+    /// at a time, and does not say that it has more.
+    pub(crate) async fn all_pages(&self, request: Request, pause: Duration) -> Result<Pages> {
+        let mut items: Vec<Value> = expected(&self.call(request.clone()).await?)?;
+        while self.0.is_remote() && items.len() > 1 {
+            // The pages overlap by one item, which shows whether the list has shifted.
+            let mut next = request.clone();
+            next.query.push(("offset".into(), (items.len() - 1).to_string()));
+            sleep(pause).await;
+            let page: Vec<Value> = match self.call(next).await {
+                Err(error) if matches!(error.status(), 400 | 404 | 422) => {
+                    return Ok(Pages { items, is_complete: false });
+                }
+                answer => expected(&answer?)?,
+            };
+            if page.first() == items.first() {
+                return Ok(Pages { items, is_complete: false });
+            } else if page.first() != items.last() || items.len() > LIST_ITEMS_MAX {
+                return Code::Store
+                    .fail("a list of the schema registry kept changing".with_hint("try again"));
+            } else if page.len() == 1 {
+                break;
+            }
+            items.extend(page.into_iter().skip(1));
+        }
+        Ok(Pages { items, is_complete: true })
+    }
+
     async fn resolve(&self, answer: &Value) -> Result<Arc<Schema>> {
+        let (context, _) = split_context(answer["subject"].as_str().unwrap_or_default());
         let mut imports = Imports::of(expected(answer)?);
         while let Some(reference) = imports.missing() {
             let version = reference.version.to_string();
-            let request = Request::new("GET", &["subjects", &reference.subject, "versions", &version]);
+            // A reference without a context means that of the schema.
+            let prefix = if reference.subject.starts_with(":.") { "" } else { context };
+            let subject = format!("{prefix}{}", reference.subject);
+            let request = Request::new("GET", &["subjects", &subject, "versions", &version]);
             let found = self.typed(request.with_flag("deleted", true)).await;
             imports.add(reference, found.map(|reply| reply.value))?;
         }
@@ -242,7 +299,7 @@ fn setting(kind: &str, subject: Option<&Subject>, changes: &[(&str, Option<&str>
     request
 }
 
-fn expected<T: DeserializeOwned>(answer: &Value) -> Result<T> {
+pub(crate) fn expected<T: DeserializeOwned>(answer: &Value) -> Result<T> {
     T::deserialize(answer)
         .or_else(|error| Code::Store.fail(format_args!("invalid answer from the schema registry: {error}")))
 }

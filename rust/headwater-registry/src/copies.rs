@@ -1,13 +1,15 @@
 //! The typed calls for copies and backups: read everything from any registry, and import it into one in a cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod subjects;
 
-use futures_util::future::join_all;
+use std::collections::BTreeMap;
+
 use headwater_macros::boxed;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use self::subjects::SubjectReader;
 use crate::error::{Error, Result};
 use crate::records::Version;
 use crate::request::COPY;
@@ -16,8 +18,6 @@ use crate::{Registry, Request};
 
 /// Ends the name of the subject that keeps the schemas whose version numbers now belong to others.
 pub const REPLACED_SUFFIX: &str = ".replaced";
-/// How many subjects of a registry at a URL are read at a time.
-const READS_MAX: usize = 16;
 
 /// The content of a registry.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -89,8 +89,18 @@ impl Registry {
     /// Returns everything that was registered before the call, or `None` if that is the same as `known`.
     #[boxed]
     pub async fn export(&self, known: &Export) -> Result<Option<Export>> {
+        self.read_all(known, false).await
+    }
+
+    /// Like [`export`](Self::export), but faster: a subject whose versions have not changed may have outdated settings.
+    #[boxed]
+    pub async fn export_versions(&self, known: &Export) -> Result<Option<Export>> {
+        self.read_all(known, true).await
+    }
+
+    async fn read_all(&self, known: &Export, keeps_configs: bool) -> Result<Option<Export>> {
         if self.0.is_remote() {
-            let read = self.read_subjects(known).await?;
+            let read = SubjectReader::new(self, known, keeps_configs).read().await?;
             return Ok(if read == *known { None } else { Some(read) });
         }
         let mut request = Request::new("GET", &[COPY]);
@@ -133,62 +143,5 @@ impl Registry {
             Err(error) if error.is_not_found() => Ok(T::default()),
             reply => Ok(reply?.value),
         }
-    }
-
-    /// Uses only the calls that every registry has. Some lack `GET /schemas`, and others shorten its answer.
-    async fn read_subjects(&self, known: &Export) -> Result<Export> {
-        let subjects = Vec::from_iter(self.found::<BTreeSet<String>>(&["subjects"], true).await?);
-        let mut export = Export::default();
-        for subjects in subjects.chunks(READS_MAX) {
-            let reads = subjects.iter().map(|subject| async move {
-                let versions = self.read_versions(subject, known).await;
-                let config = self.found::<Value>(&["config", subject], false).await;
-                (subject, versions, config)
-            });
-            for (subject, versions, config) in join_all(reads).await {
-                for error in [versions.as_ref().err(), config.as_ref().err()].into_iter().flatten() {
-                    if matches!(error.status(), 401 | 429 | 500..) {
-                        return Err(error.clone());
-                    }
-                    export.failures.push((subject.clone(), error.clone()));
-                }
-                export.versions.extend(versions.unwrap_or_else(|_| known.of_subject(subject).to_vec()));
-                if let Ok(config) = config
-                    && config.is_object()
-                {
-                    export.configs.insert(subject.clone(), config);
-                }
-            }
-        }
-        export.numbering.highest = export.versions.iter().map(|one| one.id).max().unwrap_or(0);
-        Ok(export)
-    }
-
-    async fn read_versions(&self, subject: &str, known: &Export) -> Result<Vec<Version>> {
-        let path = ["subjects", subject, "versions"];
-        let all: BTreeSet<i32> = self.found(&path, true).await?;
-        let live: BTreeSet<i32> = self.found(&path, false).await?;
-        // A subject that was deleted permanently uses its numbers again, so the newest known version is compared.
-        let mut versions = Vec::new();
-        let mut is_unchanged = false;
-        for number in all.into_iter().rev() {
-            let mut version = known.version(subject, number).cloned();
-            if version.is_none() || !is_unchanged {
-                let read: Option<Version> =
-                    self.found(&["subjects", subject, "versions", &number.to_string()], true).await?;
-                is_unchanged = version.zip(read.as_ref()).is_some_and(|(old, new)| old.id == new.id);
-                version = read;
-            }
-            if let Some(version) = version {
-                // Set the subject, because the answer for an alias names another one.
-                versions.push(Version {
-                    subject: subject.to_owned(),
-                    deleted: !live.contains(&number),
-                    ..version
-                });
-            }
-        }
-        versions.reverse();
-        Ok(versions)
     }
 }

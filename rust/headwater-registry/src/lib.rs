@@ -46,7 +46,7 @@ use headwater_schema::Schema;
 pub use headwater_schema::{Format, parse_json_within};
 use imports::Imports;
 use login::Login;
-pub use names::{SchemaId, Subject, VersionId};
+pub use names::{SchemaId, Subject, VersionId, split_context};
 pub use records::{Content, Reference, Version};
 use remote::Remote;
 pub use request::Request;

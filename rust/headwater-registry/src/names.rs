@@ -28,6 +28,12 @@ impl fmt::Display for Subject {
     }
 }
 
+/// Splits a subject such as `:.prod:orders-value` after its context. The default context is empty.
+pub fn split_context(subject: &str) -> (&str, &str) {
+    let length = subject.strip_prefix(":.").and_then(|rest| rest.find(':')).map_or(0, |at| at + ":.:".len());
+    subject.split_at(length)
+}
+
 /// The number of a version. The default is `latest`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct VersionId(pub(crate) Option<i32>);

@@ -39,6 +39,8 @@ class Stage(Enum):
     SETTLED = "settled"
 
 
+# The engine's name for Debezium's envelope if the user has not chosen it. It stops at an event with an added field.
+_RECOGNIZED = "recognized"
 # The stored name of each envelope.
 _ENVELOPES: dict[str | Pending | None, str] = {
     None: "absent",
@@ -46,6 +48,7 @@ _ENVELOPES: dict[str | Pending | None, str] = {
     "none": "ignored",
     "connect": "connect",
     "debezium": "debezium",
+    _RECOGNIZED: "recognized_debezium",
     CHANGES: "per_record",
 }
 
@@ -173,8 +176,8 @@ class Reading:
             reading = replace(reading, value_format="bytes")
         if given.key_format == "bytes":
             reading = replace(reading, key_format="bytes")
-        # A table that recognizes the envelope of each record also accepts a named one.
-        if self.envelope == CHANGES and given.envelope:
+        # A named envelope replaces one that is recognized.
+        if self.envelope in (CHANGES, _RECOGNIZED) and given.envelope:
             reading = replace(reading, envelope=given.envelope)
         return reading
 
@@ -184,7 +187,8 @@ class Reading:
         check_unchanged("key_format", key_format, given.key_format)
         if self.envelope not in (Pending.ENVELOPE, CHANGES):
             default_envelope = "auto" if self.has_fields else "none"
-            check_unchanged("envelope", self.envelope or default_envelope, given.envelope)
+            envelope = "debezium" if self.envelope == _RECOGNIZED else self.envelope
+            check_unchanged("envelope", envelope or default_envelope, given.envelope)
         if not self.has_fields:
             check_unchanged("value_schema", None, given.value_schema)
         if key_format == "bytes":

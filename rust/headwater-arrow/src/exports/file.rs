@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use arrow_array::{ArrayRef, RecordBatch};
 use arrow_schema::{DataType, Field, Schema, SchemaRef};
 use headwater_env::{Disk, DiskFile, OpenMode};
-use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_writer::{
     ArrowColumnChunk, ArrowColumnWriter, ArrowRowGroupWriterFactory, compute_leaves,
 };
+use parquet::arrow::{ArrowWriter, PARQUET_FIELD_ID_META_KEY};
 use parquet::basic::{Compression, Encoding, ZstdLevel};
 use parquet::errors::ParquetError;
 use parquet::file::metadata::KeyValue;
@@ -208,7 +208,8 @@ fn count_leaves(field: &Field) -> usize {
 /// Returns how the columns are stored.
 ///
 /// Only columns that readers filter by have statistics: partition, offset, timestamp and typed columns. Offsets and
-/// timestamps increase almost steadily, so they are stored as deltas. Values rarely repeat, so they have no dictionary.
+/// timestamps increase almost steadily, so they are stored as deltas, except for Iceberg: before 1.10, its reader for
+/// Spark rejects that encoding. Values rarely repeat, so they have no dictionary.
 /// Floats have no statistics: their bounds leave out NaN, so DuckDB 1.5 would skip rows that match a condition.
 /// Everything else uses the writer's defaults, for compatibility with older readers.
 pub(crate) fn encodings(schema: &Schema, level: ZstdLevel) -> WriterPropertiesBuilder {
@@ -220,12 +221,14 @@ pub(crate) fn encodings(schema: &Schema, level: ZstdLevel) -> WriterPropertiesBu
     for field in schema.fields() {
         let path = ColumnPath::from(field.name().as_str());
         let column = names.iter().find(|(name, _)| name == field.name()).map(|(_, column)| *column);
+        let is_for_iceberg = field.metadata().contains_key(PARQUET_FIELD_ID_META_KEY);
+        let increasing = if is_for_iceberg { Encoding::PLAIN } else { Encoding::DELTA_BINARY_PACKED };
         // The types matter, because a selection of fields alone can have the names of a raw table.
         builder = match (column, field.data_type()) {
             (Some(Column::Offset | Column::Timestamp), DataType::Int64 | DataType::Timestamp(..)) => builder
                 .set_column_statistics_enabled(path.clone(), EnabledStatistics::Page)
                 .set_column_dictionary_enabled(path.clone(), false)
-                .set_column_encoding(path, Encoding::DELTA_BINARY_PACKED),
+                .set_column_encoding(path, increasing),
             (Some(Column::Value), DataType::Binary) => builder.set_column_dictionary_enabled(path, false),
             (Some(Column::Key | Column::Topic | Column::TimestampType), _) => builder,
             _ if field.name() == VALUE_RAW || field.data_type().is_floating() => builder,

@@ -66,12 +66,12 @@ pub(super) fn logical(name: &str, parameters: Option<&serde_json::Value>) -> Opt
 }
 
 pub(super) fn model(schema: &[u8]) -> Option<Model> {
+    model_of(&headwater_schema::parse_json(schema).ok()?)
+}
+
+pub(super) fn model_of(schema: &serde_json::Value) -> Option<Model> {
     let mut records = Vec::new();
-    Some(Model {
-        root: type_of(&headwater_schema::parse_json(schema).ok()?, &mut records)?,
-        records,
-        ..Model::default()
-    })
+    Some(Model { root: type_of(schema, &mut records)?, records, ..Model::default() })
 }
 
 fn type_of(schema: &serde_json::Value, records: &mut Vec<Record>) -> Option<Type> {

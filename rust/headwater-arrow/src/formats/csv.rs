@@ -6,18 +6,80 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use arrow_schema::DataType;
 use headwater_error::{Explain, Explanation};
+
+use crate::values::encoding;
+use crate::values::missing::is_missing;
 
 /// Fields without quotes that are null: the empty one, and a missing value of pandas as Python prints it.
 const NULLS: [&str; 3] = ["", "NaN", "nan"];
 
+/// The words that are values of a boolean or a floating-point column.
+const VALUE_WORDS: [&str; 4] = ["true", "false", "inf", "infinity"];
+
 /// The columns and the delimiter of a topic's lines.
 #[derive(Debug)]
 pub struct Csv {
-    names: Vec<String>,
-    /// The names as JSON, each with a colon.
-    keys: Vec<String>,
+    columns: Vec<Column>,
     delimiter: char,
+}
+
+#[derive(Debug)]
+struct Column {
+    name: String,
+    /// The [`letters`] of the name.
+    letters: String,
+    /// The name as JSON, with a colon.
+    key: String,
+    /// Whether every field is a value, with its spaces.
+    is_text: bool,
+    /// Whether it holds numbers, times or booleans, so that another word can only be its name.
+    rejects_words: bool,
+}
+
+impl Column {
+    fn new(field: &arrow_schema::Field) -> Column {
+        use DataType::{Binary, BinaryView, Boolean, Duration, LargeBinary, LargeUtf8, Utf8, Utf8View};
+        let data_type = field.data_type();
+        let is_primitive = data_type.is_numeric() || data_type.is_temporal() || *data_type == Boolean;
+        let has_letters = matches!(data_type, Duration(_)) || encoding::of(field) == Some(encoding::BASE64);
+        Column {
+            name: field.name().clone(),
+            letters: letters(field.name()).collect(),
+            key: format!("{}:", serde_json::Value::from(field.name().as_str())),
+            is_text: matches!(data_type, Utf8 | LargeUtf8 | Utf8View | Binary | LargeBinary | BinaryView),
+            rejects_words: is_primitive && !has_letters,
+        }
+    }
+
+    /// Returns whether a text is its name, such as `Order ID` for `order_id`.
+    fn has_name(&self, text: &str) -> bool {
+        let is_word = || text.starts_with(char::is_alphabetic);
+        text.eq_ignore_ascii_case(&self.name) || is_word() && letters(text).eq(self.letters.chars())
+    }
+
+    /// Returns the text that the column converts; `None` for null.
+    fn value<'a>(&self, field: &'a Field<'_>) -> Option<&'a str> {
+        let text: &str = &field.text;
+        if self.is_text {
+            return (field.is_quoted || !NULLS.contains(&text)).then_some(text);
+        }
+        let text = text.trim_ascii();
+        (field.is_quoted && text == "NaN" || !is_missing(text)).then_some(text)
+    }
+}
+
+/// Returns the letters and digits of a name, in lower case.
+fn letters(name: &str) -> impl Iterator<Item = char> {
+    name.chars().filter(|char| char.is_alphanumeric()).flat_map(char::to_lowercase)
+}
+
+/// Returns whether a field can be a name, but no number, time or boolean.
+fn is_word(text: &str) -> bool {
+    text.starts_with(|first: char| first.is_alphabetic() || "_#%".contains(first))
+        && !is_missing(text)
+        && !VALUE_WORDS.iter().any(|word| word.eq_ignore_ascii_case(text))
 }
 
 struct Field<'a> {
@@ -28,7 +90,10 @@ struct Field<'a> {
 
 impl Csv {
     /// Creates the format. The default delimiter is a comma, and `\t` stands for a tab.
-    pub(crate) fn new(names: Vec<String>, delimiter: Option<&str>) -> Result<Csv, Explanation> {
+    pub(crate) fn new<'a>(
+        fields: impl Iterator<Item = &'a arrow_schema::Field>,
+        delimiter: Option<&str>,
+    ) -> Result<Csv, Explanation> {
         let given = delimiter.unwrap_or(",").replace(r"\t", "\t");
         let Some(delimiter) = given.parse().ok().filter(|one| !matches!(one, '"' | '\r' | '\n')) else {
             let problem = format!(
@@ -36,48 +101,51 @@ impl Csv {
             );
             return Err(problem.explain().mentions("csv_delimiter", None));
         };
-        let keys = names.iter().map(|name| format!("{}:", serde_json::Value::from(&**name))).collect();
-        Ok(Csv { names, keys, delimiter })
+        Ok(Csv { columns: fields.map(Column::new).collect(), delimiter })
     }
 
-    /// Returns whether a value is only the header: a line with the names of the columns, in any case.
-    pub(crate) fn is_header(&self, value: &[u8]) -> bool {
-        text_of(value).ok().and_then(|text| self.after_header(text)).is_some_and(str::is_empty)
+    /// Returns whether the value at an offset is only a header.
+    pub(crate) fn is_header(&self, value: &[u8], offset: i64) -> bool {
+        text_of(value).ok().and_then(|text| self.after_header(text, offset == 0)).is_some_and(str::is_empty)
     }
 
     /// Replaces `out` with the JSON object of a value. A header may come before its line.
     pub(super) fn to_json(&self, value: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
         let text = text_of(value)?;
-        let mut rest = self.after_header(text).unwrap_or(text);
+        let has_lines = text.trim_ascii_end().contains(['\r', '\n']);
+        let after_header = has_lines.then(|| self.after_header(text, true)).flatten();
+        let mut rest = after_header.filter(|line| !line.is_empty()).unwrap_or(text);
+        let is_spaced = self.is_spaced(rest);
         let mut count = 0;
         // The columns whose names the line begins with.
         let mut named = BTreeSet::new();
         out.clear();
         loop {
             let field = self.take_field(&mut rest)?;
-            if let Some(key) = self.keys.get(count) {
+            if let Some(column) = self.columns.get(count) {
                 out.push(if count == 0 { b'{' } else { b',' });
-                out.extend_from_slice(key.as_bytes());
-                let text = Some(&*field.text).filter(|text| field.is_quoted || !NULLS.contains(text));
-                serde_json::to_writer(&mut *out, &text).map_err(|error| error.to_string())?;
+                out.extend_from_slice(column.key.as_bytes());
+                serde_json::to_writer(&mut *out, &column.value(&field)).map_err(|error| error.to_string())?;
             }
             if named.len() == count {
-                named.extend(self.names.iter().position(|name| field.text.trim().eq_ignore_ascii_case(name)));
+                let text = field.text.trim();
+                named.extend(self.columns.iter().position(|column| text.eq_ignore_ascii_case(&column.name)));
             }
             count += 1;
             if field.is_last {
                 break;
             }
+            rest = rest.strip_prefix(' ').filter(|_| is_spaced).unwrap_or(rest);
         }
         out.push(b'}');
         if !rest.trim_ascii().is_empty() {
             return Err("expected one line of CSV, got several".to_owned());
         }
-        if count != self.keys.len() {
-            let Csv { keys, delimiter, .. } = self;
+        let Csv { columns, delimiter } = self;
+        if count != columns.len() {
             return Err(format!(
                 "expected {} fields with the delimiter {delimiter:?}, got {count}",
-                keys.len()
+                columns.len()
             ));
         }
         if named.len() == count && count > 1 {
@@ -86,16 +154,61 @@ impl Csv {
         Ok(())
     }
 
-    /// Returns the text after the first line, if that is the header.
-    fn after_header<'a>(&self, mut text: &'a str) -> Option<&'a str> {
-        for (index, name) in self.names.iter().enumerate() {
-            let field = self.take_field(&mut text).ok()?;
-            let is_last = index + 1 == self.names.len();
-            if field.is_last != is_last || !field.text.trim().eq_ignore_ascii_case(name) {
-                return None;
+    /// Returns whether a space follows each delimiter of a line, and so belongs to it.
+    fn is_spaced(&self, mut line: &str) -> bool {
+        while let Ok(field) = self.take_field(&mut line) {
+            if field.is_last {
+                return !self.delimiter.is_whitespace();
             }
+            let Some(rest) = line.strip_prefix(' ') else { break };
+            line = rest;
         }
-        Some(text)
+        false
+    }
+
+    /// Returns the text after the first line, if that is a header.
+    ///
+    /// A header has words where the columns need numbers, times or booleans. So has a bad line, which must not be
+    /// skipped. Therefore a header must also have a name of the schema, unless it `is_expected` at this place. With
+    /// only columns of text, it must have most of them.
+    fn after_header<'a>(&self, mut text: &'a str, is_expected: bool) -> Option<&'a str> {
+        let line = text;
+        let mut names = 0;
+        let mut has_words = false;
+        let mut is_ended = false;
+        for column in &self.columns {
+            let field = self.take_name(&mut text).filter(|_| !is_ended)?;
+            let name = field.text.trim();
+            let is_named = column.has_name(name);
+            // pandas leaves the name of its index empty.
+            if column.rejects_words && !name.is_empty() {
+                (is_named || is_word(name)).then_some(())?;
+                has_words = true;
+            }
+            names += usize::from(is_named);
+            is_ended = field.is_last;
+        }
+        let is_header = 2 * names > self.columns.len() || has_words && (is_expected || names > 0);
+        (is_ended && is_header && !self.has_misplaced_name(line)).then_some(text)
+    }
+
+    /// Returns whether a line names a column in the place of another.
+    fn has_misplaced_name(&self, mut line: &str) -> bool {
+        self.columns.iter().any(|own| {
+            self.take_name(&mut line).is_some_and(|field| {
+                let name = field.text.trim();
+                !own.has_name(name) && self.columns.iter().any(|other| other.has_name(name))
+            })
+        })
+    }
+
+    /// Like [`Csv::take_field`], but allows a space before a quote.
+    fn take_name<'a>(&self, rest: &mut &'a str) -> Option<Field<'a>> {
+        if rest.starts_with(" \"") && self.delimiter != ' ' {
+            let text: &'a str = rest;
+            *rest = &text[1..];
+        }
+        self.take_field(rest).ok()
     }
 
     /// Takes a field, and the delimiter or the line break after it.

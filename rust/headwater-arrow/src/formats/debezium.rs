@@ -23,6 +23,9 @@ const MARKERS: [&str; 2] = [OPERATION, DELETED];
 pub(crate) const ADDED_FIELDS: [&str; 2] = [OPERATION, TIME];
 const EVENT_FIELDS: [&str; 4] = ["op", "before", "after", "source"];
 const ALL_FIELDS: [&str; 7] = ["op", "before", "after", "source", OPERATION, DELETED, TIME];
+/// The fields of a flat event, and then the usual ones of the envelope, so that one pass shows if there are others.
+const JSON_FIELDS: [&str; 11] =
+    [OPERATION, DELETED, TIME, "op", "before", "after", "source", "ts_ms", "ts_us", "ts_ns", "transaction"];
 /// The fields of the envelope in all connectors. Only that for MongoDB has the last three.
 const ENVELOPE_FIELDS: [&str; 11] = [
     "before",
@@ -115,6 +118,30 @@ fn is_other_deletion<'a>(field: impl Fn(&str) -> Field<'a>) -> bool {
 
 fn is_in_envelope(name: &[u8]) -> bool {
     ENVELOPE_FIELDS.iter().any(|known| known.as_bytes() == name)
+}
+
+/// Rejects an event with a field that the envelope lacks. It may be an audit record, and flattening would lose the field.
+pub(super) fn check_names<'a>(mut names: impl Iterator<Item = &'a [u8]>) -> Result<(), String> {
+    names.find(|name| !is_in_envelope(name)).map_or(Ok(()), |name| {
+        Err(format!(
+            "it has the field `{:.100}`, which Debezium's change events lack; choose the envelope `debezium` to leave \
+             that out, or `none` to read the values as they are",
+            String::from_utf8_lossy(name)
+        ))
+    })
+}
+
+/// Like [`check_names`], for a valid JSON object.
+fn check_json_names(event: &[u8]) -> Result<(), String> {
+    let mut json = Json::new(event);
+    let mut more = json.open_object().ok_or(NO_EVENT)?;
+    while more {
+        let name = json.name()?.resolve()?;
+        check_names([name.as_bytes()].into_iter())?;
+        let _ = json.value()?;
+        more = json.more_fields()?;
+    }
+    Ok(())
 }
 
 /// All fields of a value or a schema.
@@ -438,9 +465,15 @@ pub(super) fn flat_datum<'a>(
     Ok(Datum::Record(names, row.into()))
 }
 
-pub(super) fn flat_json(event: &[u8], is_strict: bool, is_for_sink: bool) -> Result<Vec<u8>, String> {
-    let (all, _) = members(event, ALL_FIELDS).ok_or(NO_EVENT)?;
-    let [operation, before, after, source, own_operation, deleted, time] = all;
+pub(super) fn flat_json(
+    event: &[u8],
+    is_strict: bool,
+    is_for_sink: bool,
+    rejects_added_fields: bool,
+) -> Result<Vec<u8>, String> {
+    let (all, count) = members(event, JSON_FIELDS).ok_or(NO_EVENT)?;
+    let [own_operation, deleted, time, envelope @ ..] = all;
+    let [operation, before, after, source, ..] = envelope;
     let markers = [own_operation, deleted].map(Field::of_json);
     if is_flat(markers) {
         let operation = format!("\"{}\"", flat_operation(markers)?);
@@ -448,6 +481,9 @@ pub(super) fn flat_json(event: &[u8], is_strict: bool, is_for_sink: bool) -> Res
     }
     if after.or(before).or(source).is_none() && Field::of_json(operation) != Field::Other(Some(TRUNCATE)) {
         return Err(NO_EVENT.to_owned());
+    }
+    if rejects_added_fields && envelope.iter().flatten().count() < count {
+        check_json_names(event)?;
     }
     let uses_before = uses_before([operation, before, after].map(Field::of_json), is_strict)?;
     let fields: &[u8] = match if uses_before { before } else { after } {

@@ -40,7 +40,8 @@ impl Decoding {
         let keeps_table = part == Part::Value && self.envelope == Some(Envelope::Changes);
         Output {
             part,
-            flattens: part == Part::Value && self.envelope == Some(Envelope::Debezium),
+            flattens: part == Part::Value && self.envelope.is_some_and(Envelope::is_debezium),
+            rejects_added_fields: self.envelope == Some(Envelope::Recognized),
             detects_events: keeps_table,
             keeps_table,
             is_for_sink: false,

@@ -26,6 +26,7 @@ pub(crate) mod slot;
 pub(crate) mod avro;
 pub(crate) mod avro_values;
 pub(crate) mod connect;
+mod connect_schema;
 pub(crate) mod container;
 pub(crate) mod csv;
 pub(crate) mod debezium;

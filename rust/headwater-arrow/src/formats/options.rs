@@ -189,6 +189,8 @@ pub enum Envelope {
     Connect,
     /// Debezium's change event, which may be inside that of Kafka Connect.
     Debezium,
+    /// The same, if it was recognized and not chosen. An event with an added field is bad, because flattening loses it.
+    Recognized,
     /// For readers that keep a table: opens either one where a value has it, and rejects change events of other formats.
     Changes,
 }
@@ -200,6 +202,7 @@ impl Envelope {
             Envelope::Absent => "none",
             Envelope::Connect => "connect",
             Envelope::Debezium => "debezium",
+            Envelope::Recognized => "recognized",
             Envelope::Changes => "changes",
         }
     }
@@ -209,8 +212,11 @@ impl Envelope {
     /// # Errors
     /// What was expected.
     pub fn parse(name: &str) -> Result<Option<Envelope>, String> {
-        let all = [Envelope::Absent, Envelope::Connect, Envelope::Debezium, Envelope::Changes];
-        match all.into_iter().find(|envelope| envelope.name() == name) {
+        use Envelope::{Absent, Changes, Connect, Debezium, Recognized};
+        match [Absent, Connect, Debezium, Recognized, Changes]
+            .into_iter()
+            .find(|envelope| envelope.name() == name)
+        {
             None if name != "auto" => {
                 Err(format!(r#"expects "auto", "none", "connect" or "debezium", got {name:?}"#))
             }
@@ -221,6 +227,16 @@ impl Envelope {
     /// Returns whether the row is taken out of something else.
     pub fn is_opened(self) -> bool {
         self != Envelope::Absent
+    }
+
+    /// Returns whether every value must be a change event of Debezium.
+    pub(crate) fn is_debezium(self) -> bool {
+        matches!(self, Envelope::Debezium | Envelope::Recognized)
+    }
+
+    /// Returns whether the values are known to have an envelope, and so cannot be bytes, numbers or bare JSON.
+    pub(crate) fn is_expected(self) -> bool {
+        self == Envelope::Connect || self.is_debezium()
     }
 }
 

@@ -41,6 +41,8 @@ pub(super) const FORK_NEEDS_REGISTRY: &str = "only the calling thread asks the r
 pub(crate) struct Reader {
     encoding: Encoding,
     registry: Option<Schemas>,
+    /// The topic of the records. Each context of a registry has its own ids, and the topic's subject chooses one.
+    topic: String,
     output: Output,
     opens_connect: bool,
     /// Whether a JSON string that contains an object or an array stands for that.
@@ -175,6 +177,7 @@ impl Reader {
             reads_plain_json,
             encoding,
             registry: decoding.registry.clone(),
+            topic: String::new(),
             output,
             opens_connect,
             tolerates_denials: false,
@@ -200,6 +203,23 @@ impl Reader {
     pub(crate) fn skimming(decoding: &Decoding, part: Part) -> Reader {
         let reader = Reader::new(decoding, part, true);
         Reader { skimmed: reader.given.is_none().then(Vec::new), ..reader }
+    }
+
+    /// Returns the reader for the records of this topic.
+    pub(crate) fn of_topic(mut self, topic: &str) -> Reader {
+        self.enter(topic);
+        self
+    }
+
+    /// Sets the topic of the following records, in which an id may stand for another schema.
+    pub(crate) fn enter(&mut self, topic: &str) {
+        if self.topic != topic {
+            topic.clone_into(&mut self.topic);
+            self.schemas.clear();
+            self.unknown = 0;
+            self.writers = Writers::default();
+            self.skimmed.iter_mut().for_each(Vec::clear);
+        }
     }
 
     /// Returns a copy for another thread.
@@ -350,7 +370,8 @@ impl Reader {
             return Err(RegistryFailure::Unusable(problem.with_hint("check the format and the registry")));
         }
         let limit = self.output.limit;
-        let answer = match registry.get(id, limit).await {
+        let subject = format!("{}-{}", self.topic, self.output.part.name());
+        let answer = match registry.get(&subject, id, limit).await {
             Ok(schema) if schema.memory_bytes() > limit.schemas() => {
                 Err(format!("cannot use schema {id}: {TOO_LARGE}").into())
             }
@@ -602,6 +623,10 @@ impl Reader {
             }
             return Ok((content?, None));
         }
+        let is_text = self.given.is_none() && !matches!(format, Format::Avro | Format::Protobuf);
+        if is_text && output.allows_blanks() && is_blank(bytes) {
+            return Ok((Content::Json(b"{}"[..].into()), None));
+        }
         if let Some(csv) = &self.csv {
             csv.to_json(bytes, &mut self.rewritten)?;
             return Ok((Content::Json(self.rewritten[..].into()), None));
@@ -654,6 +679,12 @@ impl Reader {
         let text = value.map_err(|malformed| format!("not JSON: {malformed}"))?;
         Ok(Some([br#"{"value":"#, text, b"}"].concat()))
     }
+}
+
+/// Returns whether a value is empty or only white space, as a blank line of a file becomes.
+#[inline]
+pub(crate) fn is_blank(bytes: &[u8]) -> bool {
+    bytes.trim_ascii_start().is_empty()
 }
 
 /// Returns the JSON of an object or an array, if a value is a JSON string that contains it.

@@ -13,7 +13,7 @@ use super::debezium::Evidence;
 use super::decoding::Decoding;
 use super::framing::{Frame, Framing, Name, SchemaHeader};
 use super::options::{Encoding, Envelope, Format, Part};
-use super::reader::{Reader, encoded_twice};
+use super::reader::{Reader, encoded_twice, is_blank};
 use super::schemas::RegistryFailure;
 use super::writer::Content;
 use crate::types::shape::FieldShapes;
@@ -49,7 +49,7 @@ impl Choices {
 
     /// Returns whether the values may turn out to be bytes.
     pub fn allow_bytes(self) -> bool {
-        let has_envelope = matches!(self.envelope, Some(Envelope::Connect | Envelope::Debezium));
+        let has_envelope = self.envelope.is_some_and(Envelope::is_expected);
         self.format == Format::Auto && !self.has_schema && !has_envelope
     }
 }
@@ -180,6 +180,8 @@ pub struct Recognizer {
     reader: Reader,
     ids: BTreeSet<SchemaId>,
     counts: Counts,
+    /// Whether a value was empty or blank. Such values are not counted, because they fit any format.
+    has_blanks: bool,
     /// The framing of the last value with an unknown schema, unless it is Confluent's.
     unresolved: Option<Framing>,
     /// The descriptions of the formats of all decodable values.
@@ -199,6 +201,7 @@ impl Recognizer {
             reader,
             ids: BTreeSet::new(),
             counts: Counts::default(),
+            has_blanks: false,
             unresolved: None,
             formats: BTreeSet::new(),
             evidence: BTreeSet::new(),
@@ -207,6 +210,12 @@ impl Recognizer {
             recognizer.count(kind);
         }
         recognizer
+    }
+
+    /// Names the topic, whose subject chooses the context of a registry.
+    #[must_use]
+    pub fn of_topic(self, topic: &str) -> Recognizer {
+        Recognizer { reader: self.reader.of_topic(topic), ..self }
     }
 
     /// Returns whether the result depends on the values. A schema file describes all of them.
@@ -232,6 +241,10 @@ impl Recognizer {
             // These are tombstones.
             (None, Some((_, b"null"))) => return Ok(()),
             (None, None) if value.trim_ascii() == b"null" => return Ok(()),
+            (None, None) if is_blank(value) => {
+                self.has_blanks = true;
+                return Ok(());
+            }
             (None, Some((_, payload))) if self.choices.envelope != Some(Envelope::Absent) => {
                 Kind::Decodable(CONNECT_JSON, Evidence::of_json(payload).unwrap_or(Evidence::None))
             }
@@ -367,7 +380,7 @@ impl Recognizer {
         }
         let envelope = self.envelope()?;
         let description = match envelope {
-            Some(Envelope::Debezium) => Some(events),
+            Some(Envelope::Recognized) => Some(events),
             None if !self.choices.allow_bytes() => None,
             _ => Some(formats),
         };
@@ -385,6 +398,9 @@ impl Recognizer {
 
     fn is_decoded(&self) -> Result<bool, Ambiguity> {
         let counts = self.counts;
+        if self.choices.allow_bytes() && self.has_blanks && self.is_empty() {
+            return Ok(false);
+        }
         if !self.choices.allow_bytes() || counts.is_rare(counts.undecodable()) {
             return Ok(true);
         }
@@ -405,7 +421,7 @@ impl Recognizer {
         if self.evidence.contains(&Evidence::Partial) {
             return Err(Ambiguity::PartialEvents);
         } else if events > 0 && events == self.evidence.len() {
-            return Ok(Some(Envelope::Debezium));
+            return Ok(Some(Envelope::Recognized));
         } else if self.evidence.last() >= Some(&Evidence::Complete) {
             return Err(Ambiguity::MixedEvents);
         }

@@ -108,7 +108,7 @@ impl Resolver {
             added: 0,
             is_fork: false,
             resolved_bytes: 0,
-            may_be_numbers: !matches!(decoding.envelope, Some(Envelope::Connect | Envelope::Debezium))
+            may_be_numbers: !decoding.envelope.is_some_and(Envelope::is_expected)
                 && matches!(decoding.encoding(part), Encoding { format: Format::Auto, definition: None }),
             declared: FieldShapes::default(),
         }

@@ -76,7 +76,7 @@ impl RowDecoder {
     pub fn new(decoding: &Decoding, topic: &str, part: Part) -> RowDecoder {
         let output = decoding.sink_output(part);
         RowDecoder {
-            reader: Reader::with_output(decoding, output),
+            reader: Reader::with_output(decoding, output).of_topic(topic),
             resolver: Resolver::for_sink(decoding, &topic.into(), output),
             output,
             unquotes: part == Part::Key && decoding.encoding(part).format == Format::Auto,

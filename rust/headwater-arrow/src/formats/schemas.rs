@@ -83,7 +83,8 @@ pub struct Schemas {
 struct Shared {
     registry: Registry,
     runtime: Handle,
-    by_id: Mutex<HashMap<SchemaId, Arc<Schema>>>,
+    /// By subject and id, because each context of a registry has its own ids.
+    by_id: Mutex<HashMap<(String, SchemaId), Arc<Schema>>>,
     /// The versions that rows are written with, by subject.
     writable: Mutex<HashMap<String, Vec<Version>>>,
     /// The lineages for chosen schemas, by subject and by whether change events are flattened.
@@ -137,14 +138,21 @@ impl Schemas {
         }
     }
 
-    pub(super) async fn get(&self, id: SchemaId, limit: DecodeLimit) -> Result<Arc<Schema>, Error> {
-        if let Some(known) = self.shared.by_id.lock().get(&id) {
+    pub(super) async fn get(
+        &self,
+        subject: &str,
+        id: SchemaId,
+        limit: DecodeLimit,
+    ) -> Result<Arc<Schema>, Error> {
+        let key = (subject.to_owned(), id);
+        if let Some(known) = self.shared.by_id.lock().get(&key) {
             return Ok(known.clone());
         }
-        Ok(self.cache_schema(id, self.shared.registry.schema(id).await?, limit))
+        let schema = self.shared.registry.schema(id, subject).await?;
+        Ok(self.cache_schema(key, schema, limit))
     }
 
-    fn cache_schema(&self, id: SchemaId, schema: Arc<Schema>, limit: DecodeLimit) -> Arc<Schema> {
+    fn cache_schema(&self, key: (String, SchemaId), schema: Arc<Schema>, limit: DecodeLimit) -> Arc<Schema> {
         if schema.memory_bytes() > limit.schemas() {
             return schema;
         }
@@ -152,7 +160,7 @@ impl Schemas {
         if is_full(by_id.values().chain([&schema]), limit.schemas()) {
             by_id.clear();
         }
-        by_id.insert(id, schema.clone());
+        by_id.insert(key, schema.clone());
         schema
     }
 
@@ -165,7 +173,8 @@ impl Schemas {
     ) -> Result<Result<Vec<Version>, Error>, Explanation> {
         self.wait(async {
             let registry = &self.shared.registry;
-            let subject = subject.parse()?;
+            let name = subject;
+            let subject = name.parse()?;
             let mut versions = Vec::new();
             for number in registry.version_numbers(&subject).await?.into_iter().rev() {
                 match registry.version(&subject, number).await {
@@ -173,7 +182,8 @@ impl Schemas {
                     Err(error) if error.is_not_found() || error.is_invalid_schema() => {}
                     version => {
                         let (id, schema) = version?;
-                        versions.push((id, self.cache_schema(SchemaId::Number(id), schema, limit)));
+                        let key = (name.to_owned(), SchemaId::Number(id));
+                        versions.push((id, self.cache_schema(key, schema, limit)));
                     }
                 }
                 if is_full(versions.iter().map(|(_, schema)| schema), limit.0) {
@@ -209,8 +219,8 @@ impl Schemas {
     ///
     /// # Errors
     /// The registry has failed.
-    pub fn normalized(&self, id: SchemaId) -> Result<Option<String>, RegistryFailure> {
-        match self.wait(self.get(id, DecodeLimit::default()))? {
+    pub fn normalized(&self, subject: &str, id: SchemaId) -> Result<Option<String>, RegistryFailure> {
+        match self.wait(self.get(subject, id, DecodeLimit::default()))? {
             Ok(schema) => Ok(Some(schema.normalized())),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(RegistryFailure::of(&error, &format!("schema {id}"))),

@@ -116,6 +116,7 @@ impl TextDecoder {
         let Some(bytes) = (if self.part == Part::Key { record.key } else { record.value }) else {
             return Ok(None);
         };
+        self.reader.enter(topic);
         let header =
             SchemaHeader::find(self.part, record.headers.iter().map(|header| (header.key, header.value)));
         if self.needs_registry(bytes, header) {

@@ -11,7 +11,7 @@ use super::options::Part;
 use super::protobuf::Scratch;
 use super::record_type::RecordTypes;
 use super::slot::{Slot, Unused};
-use super::{avro, connect, debezium, json_schema, protobuf, record_type};
+use super::{avro, connect, connect_schema, debezium, json_schema, protobuf, record_type};
 use crate::types::shape::{FieldShapes, Shape};
 use crate::values::datum::{Datum, Names};
 use crate::values::json::Json;
@@ -42,6 +42,8 @@ pub(super) struct Output {
     pub(super) part: Part,
     /// Whether change events are flattened.
     pub(super) flattens: bool,
+    /// Whether one that has an added field is bad instead: see [`Recognized`](super::options::Envelope::Recognized).
+    pub(super) rejects_added_fields: bool,
     /// Whether they are also flattened if a value or its schema declares them, because the user has chosen no envelope.
     pub(super) detects_events: bool,
     /// Whether the reader maintains the current state of a table: see [`Changes`](super::options::Envelope::Changes).
@@ -69,6 +71,11 @@ impl Output {
         self.part == Part::Value && self.is_row
     }
 
+    /// Returns whether an empty or blank value is a row of nulls. Where values change a table, it might mean a deletion.
+    pub(super) fn allows_blanks(self) -> bool {
+        self.has_tombstones() && !(self.flattens || self.is_strict())
+    }
+
     pub(super) fn json(self, text: &[u8], wraps: bool) -> Result<Content<'_>, String> {
         if self.has_tombstones() && text.trim_ascii() == b"null" {
             return Ok(Content::NULL);
@@ -80,7 +87,7 @@ impl Output {
             evidence.check()?;
         }
         Ok(Content::Json(if self.flattens || evidence.is_some_and(|evidence| self.detects(evidence)) {
-            debezium::flat_json(text, self.is_strict(), self.is_for_sink)?.into()
+            debezium::flat_json(text, self.is_strict(), self.is_for_sink, self.rejects_added_fields)?.into()
         } else if wraps && self.is_row {
             let mut json = Json::new(text);
             let value = json.value().and_then(|value| json.end().map(|()| value.source()));
@@ -142,6 +149,9 @@ impl Writer {
                     protobuf::model(&message.ok_or_else(|| format!("{label} has no such message"))?);
                 (Codec::Protobuf(layout), model)
             }
+            Schema::Json(schema) if let Some(model) = connect_schema::model(schema.root().value) => {
+                (Codec::Connect, model)
+            }
             Schema::Json(schema) => {
                 return Writer::new(
                     Codec::Json,
@@ -202,6 +212,12 @@ impl Writer {
         if output.flattens {
             shape = shape.map(|shape| debezium::flat_shape(shape, evidence, is_for_sink));
             row = if is_json { None } else { Some(flat_record().ok_or(debezium::NO_EVENT)?) };
+            if output.rejects_added_fields
+                && evidence != Evidence::Flat
+                && let Some(event) = model.record(&model.root)
+            {
+                debezium::check_names(event.names.iter().map(String::as_bytes))?;
+            }
         }
         let fields = match (output.part, shape) {
             (Part::Value, Some(Shape::Object(fields))) => Some(fields),

@@ -205,7 +205,7 @@ impl Table {
     pub fn recognize(&self) -> Result<Option<Recognizer>, ScanError> {
         let given = self.given_options().with_own_warnings();
         let Some(choices) = given.open_choices() else { return Ok(None) };
-        let mut recognizer = Recognizer::new(&given.decoding, choices);
+        let mut recognizer = Recognizer::new(&given.decoding, choices).of_topic(self.records.topic());
         let is_empty = self.records.extent()?.partitions.iter().all(|part| part.range.is_empty());
         let whole = self.records.whole_topic().unwrap_or_else(|| self.records.clone());
         let records = if is_empty { &whole } else { &self.records };

@@ -76,7 +76,7 @@ impl<'a> Originals<'a> {
         Ok(arrow_select::filter::filter_record_batch(self.batch, &BooleanArray::from(matches))?)
     }
 
-    /// Returns the schema ids that the keys and the values name. Blocking.
+    /// Returns the schema ids that the keys and the values name, each with its subject. Blocking.
     ///
     /// A number of 8 bytes looks like an id and a short record. It only counts if the subject of `topic` has that id.
     ///
@@ -86,9 +86,11 @@ impl<'a> Originals<'a> {
         &self,
         topic: &str,
         registry: Option<&Schemas>,
-    ) -> Result<BTreeSet<SchemaId>, RegistryFailure> {
-        let mut ids = BTreeSet::new();
+    ) -> Result<Vec<(String, SchemaId)>, RegistryFailure> {
+        let mut found = Vec::new();
         for (part, column) in [Part::Key, Part::Value].into_iter().zip(self.parts) {
+            let subject = format!("{topic}-{}", part.name());
+            let mut ids = BTreeSet::new();
             let mut of_numbers = BTreeSet::new();
             for row in 0..column.len() {
                 let Some(bytes) = bytes_at(column, row) else { continue };
@@ -101,12 +103,13 @@ impl<'a> Originals<'a> {
                 }
             }
             if let Some(registry) = registry.filter(|_| !of_numbers.is_empty()) {
-                let registered = registry.ids_if_allowed(&format!("{topic}-{}", part.name()))?;
+                let registered = registry.ids_if_allowed(&subject)?;
                 of_numbers.retain(|id| registered.contains(&i64::from(*id)));
                 ids.extend(of_numbers.into_iter().map(SchemaId::Number));
             }
+            found.extend(ids.into_iter().map(|id| (subject.clone(), id)));
         }
-        Ok(ids)
+        Ok(found)
     }
 }
 

@@ -113,7 +113,9 @@ impl TableArguments {
             return Err(problem.mentions("key_format", Some("string")));
         }
         let csv = match (is_csv(&value), self.csv_delimiter.as_deref()) {
-            (true, delimiter) => Some(Arc::new(Csv::new(csv_names(fields.as_ref())?, delimiter)?)),
+            (true, delimiter) => {
+                Some(Arc::new(Csv::new(csv_schema(fields.as_ref())?.own_fields(), delimiter)?))
+            }
             (false, None) => None,
             (false, Some(_)) => {
                 let problem = r#"`csv_delimiter` needs `value_format="csv"`"#.explain();
@@ -144,10 +146,9 @@ impl TableArguments {
     }
 }
 
-fn csv_names(fields: Option<&FieldSource>) -> Result<Vec<String>, Explanation> {
-    let names = |schema: &ValueSchema| schema.own_names().map(str::to_owned).collect();
+fn csv_schema(fields: Option<&FieldSource>) -> Result<&ValueSchema, Explanation> {
     match fields {
-        Some(FieldSource::Chosen(schema)) => Ok(names(schema)),
+        Some(FieldSource::Chosen(schema)) => Ok(schema),
         _ => Err("the format `csv` needs the names and types of all columns"
             .with_hint("list them in `value_schema`, in their order, as in \"city string, degrees double\"")
             .mentions("value_schema", None)),

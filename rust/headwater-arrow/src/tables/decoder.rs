@@ -537,7 +537,9 @@ fn take_run<'a>(
         if !filter.offsets.contains(&record.offset)
             || !filter.times.contains(&record.timestamp)
             || filter.keys.is_some_and(|keys| !keys.contains(record.key))
-            || filter.csv.is_some_and(|csv| record.value.is_some_and(|value| csv.is_header(value)))
+            || filter
+                .csv
+                .is_some_and(|csv| record.value.is_some_and(|value| csv.is_header(value, record.offset)))
         {
             continue;
         }

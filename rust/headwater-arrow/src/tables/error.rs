@@ -52,6 +52,9 @@ pub enum DecodeError {
         /// Whether keeping bad rows would help. Otherwise, as when all records are bad, `reason` has another hint.
         can_be_kept: bool,
     },
+    /// A value outside the sample of recognition leaves its result in doubt: choose the envelope.
+    #[error("{0}")]
+    Ambiguous(Explanation),
     /// No schema can be inferred: choose the fields.
     #[error("{}", self.explain())]
     TooManyFields,
@@ -76,6 +79,7 @@ impl Explain for DecodeError {
             .with_hint("choose the fields with `value_schema`, and add `__value` to `columns` for the others")
             .mentions("value_schema", None)
             .mentions("columns", None),
+            Self::Ambiguous(reason) => reason.clone(),
             Self::Registry(error) => error.explain(),
             Self::Corrupt { .. } => self.to_string().with_hint(
                 "if a server has this batch, stop it and run `headwater repair` to skip the damage",

@@ -21,8 +21,9 @@ use super::selection::Selection;
 use crate::formats::decoding::Decoding;
 use crate::formats::framing::{SchemaHeader, framing_hint};
 use crate::formats::lineage::Lineage;
-use crate::formats::options::Part;
+use crate::formats::options::{Envelope, Part};
 use crate::formats::reader::{Reader, ReaderVersion};
+use crate::formats::recognize::Ambiguity;
 use crate::formats::resolver::{Resolver, ResolverVersion};
 use crate::formats::writer::{Content, Writer};
 use crate::types::comparison::Comparison;
@@ -48,6 +49,8 @@ pub(crate) struct Inferrer<'a> {
 struct PartReader {
     part: Part,
     reader: Reader,
+    /// Reads values as if the user had chosen the recognized envelope. One that only this reader accepts needs that choice.
+    event_reader: Option<Reader>,
     resolver: Resolver,
     comparison: Comparison,
     /// Whether a value outside the range of its type makes its column text. Otherwise the value is bad: the types of
@@ -87,7 +90,14 @@ impl<'a> Inferrer<'a> {
         let mut part_readers = Vec::new();
         for part in [Part::Value, Part::Key].into_iter().filter(|part| table.infers(*part)) {
             let may_change = is_scan && !is_published || inferred.of(part).0.values().all(Shape::is_unseen);
-            let reader = Reader::skimming(&decoding, part);
+            let reader = Reader::skimming(&decoding, part).of_topic(topic);
+            let may_be_ambiguous = part == Part::Value
+                && decoding.envelope == Some(Envelope::Recognized)
+                && table.bad_rows.is_none();
+            let event_reader = may_be_ambiguous.then(|| {
+                let chosen = Decoding { envelope: Some(Envelope::Debezium), ..decoding.clone() };
+                Reader::skimming(&chosen, part).of_topic(topic)
+            });
             let mut resolver = Resolver::new(&table.decoding, (topic, part), &inferred.lineages, None, None);
             if let Some(writer) = reader.given() {
                 inferred.declare(part, writer, &mut resolver)?;
@@ -97,6 +107,7 @@ impl<'a> Inferrer<'a> {
             part_readers.push(PartReader {
                 part,
                 reader,
+                event_reader,
                 resolver,
                 comparison: Comparison::default(),
                 widens_to_text,
@@ -267,7 +278,8 @@ impl Inferred {
         bytes: &[u8],
         header: Option<SchemaHeader<'_>>,
     ) -> Result<Effect, DecodeError> {
-        let PartReader { part, reader, resolver, comparison, widens_to_text, limit } = part_reader;
+        let PartReader { part, reader, event_reader, resolver, comparison, widens_to_text, limit } =
+            part_reader;
         if reader.has_skimmed(bytes, header) {
             return Ok(Effect::Unchanged);
         }
@@ -278,7 +290,17 @@ impl Inferred {
         }
         let (content, writer) = match reader.read(bytes, header) {
             Ok(found) => found,
-            Err(reason) => return Ok(bad(&reason.to_string())),
+            Err(reason) => {
+                if let Some(event_reader) = event_reader {
+                    event_reader.prepare(bytes, header).map_err(DecodeError::Registry)?;
+                    if event_reader.read(bytes, header).is_ok() {
+                        return Err(DecodeError::Ambiguous(
+                            Ambiguity::PartialEvents.explain(&resolver.topic),
+                        ));
+                    }
+                }
+                return Ok(bad(&reason.to_string()));
+            }
         };
         if let (Part::Value, Content::Datum { datum: Datum::Null, .. }, None) = (*part, &content, writer) {
             let is_known = std::mem::replace(&mut self.has_tombstones, true);

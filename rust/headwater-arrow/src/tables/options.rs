@@ -104,7 +104,7 @@ impl TableOptions {
             fields => matches!(fields, Some(FieldSource::Records { .. })),
         };
         let is_json = matches!(value, Encoding { format: Format::Auto | Format::Json, definition: None });
-        let has_envelope = matches!(envelope, Some(Envelope::Connect | Envelope::Debezium));
+        let has_envelope = envelope.is_some_and(Envelope::is_expected);
         allows_field && is_json && !has_envelope && !wraps_values
     }
 
@@ -158,7 +158,10 @@ impl TableOptions {
     #[must_use]
     pub fn with_event_fields(mut self) -> TableOptions {
         if let Some(FieldSource::Chosen(schema)) = &mut self.fields
-            && matches!(self.decoding.envelope, Some(Envelope::Debezium | Envelope::Changes))
+            && matches!(
+                self.decoding.envelope,
+                Some(Envelope::Debezium | Envelope::Recognized | Envelope::Changes)
+            )
         {
             let missing = ADDED_FIELDS
                 .into_iter()

@@ -28,7 +28,7 @@ use crate::formats::decoding::Decoding;
 use crate::formats::framing::SchemaHeader;
 use crate::formats::options::{Envelope, Part};
 use crate::formats::protobuf::Scratch;
-use crate::formats::reader::Reader;
+use crate::formats::reader::{Reader, is_blank};
 use crate::formats::resolver::Resolver;
 use crate::formats::writer::Content;
 use crate::types::comparison::Comparison;
@@ -390,7 +390,8 @@ impl PartFilter {
             }
             Ok((Content::Json(text), writer)) => {
                 let is_event = *needs_actions
-                    && Action::of(&Content::Json((&*text).into()), None, *envelope) != Action::Upsert;
+                    && (is_blank(bytes)
+                        || Action::of(&Content::Json((&*text).into()), None, *envelope) != Action::Upsert);
                 json.state.has_plain_events |= matches!(text, Cow::Owned(_));
                 json.row = row.filter(|_| writer.is_none() && !is_event);
                 json.read(&text, bytes)

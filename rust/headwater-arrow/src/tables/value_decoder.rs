@@ -23,7 +23,7 @@ use crate::formats::decoding::Decoding;
 use crate::formats::framing::{SchemaHeader, framing_hint};
 use crate::formats::options::{Envelope, Part};
 use crate::formats::protobuf::Scratch;
-use crate::formats::reader::{Reader, ReaderVersion};
+use crate::formats::reader::{Reader, ReaderVersion, is_blank};
 use crate::formats::resolver::{Resolver, ResolverVersion};
 use crate::formats::schemas::RegistryFailure;
 use crate::formats::writer::Content;
@@ -292,7 +292,13 @@ impl ValueDecoder {
             self.record_types.push(name.clone());
             self.typed.decoding.warnings.check_record_type(&self.resolver.topic, name);
         }
-        let action = Action::of(&found.0, found.1.map(Arc::as_ref), envelope);
+        let action = match &found {
+            // Some producers mean a deletion.
+            (Content::Json(_), None) if is_blank(value) && Action::depends_on_fields(envelope) => {
+                Action::Unknown
+            }
+            (content, writer) => Action::of(content, writer.map(Arc::as_ref), envelope),
+        };
         if let Content::Json(text) = &found.0 {
             // JSON strings are normally covered by the size of the record, so add what decompression has gained.
             state.add_bytes(text.len().saturating_sub(value.len()))?;
@@ -371,6 +377,7 @@ impl RowsInProgress<'_> {
     pub(crate) fn enter(&mut self, topic: &Arc<str>) {
         if self.decoder.resolver.topic != *topic {
             self.decoder.resolver.enter(topic, &self.decoder.typed.lineages.clone().unwrap_or_default());
+            self.decoder.reader.enter(topic);
             self.decoder.record_types.clear();
         }
     }

@@ -67,9 +67,17 @@ impl ValueSchema {
         &self.fields
     }
 
-    /// Returns the names of the fields, without those that a change event adds.
+    /// Returns the fields, without those that a change event adds.
+    pub(super) fn own_fields(&self) -> impl Iterator<Item = &Field> {
+        self.fields
+            .iter()
+            .map(|field| &**field)
+            .filter(|field| !ADDED_FIELDS.contains(&field.name().as_str()))
+    }
+
+    /// Returns their names.
     pub(super) fn own_names(&self) -> impl Iterator<Item = &str> {
-        self.fields.iter().map(|field| field.name().as_str()).filter(|name| !ADDED_FIELDS.contains(name))
+        self.own_fields().map(|field| field.name().as_str())
     }
 
     /// Returns the name and the type name of each field.

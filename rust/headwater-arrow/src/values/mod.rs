@@ -7,6 +7,7 @@ pub(crate) mod filter;
 pub(crate) mod iso_times;
 pub(crate) mod json;
 pub(crate) mod limit;
+pub(crate) mod missing;
 pub(crate) mod numbers;
 pub(crate) mod scalar;
 pub(crate) mod search;

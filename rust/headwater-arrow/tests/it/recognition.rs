@@ -112,7 +112,7 @@ fn a_named_format_leaves_the_envelope_open() {
     let json = Choices { format: Format::Json, ..NOTHING };
     let envelope = |choices, value: &[u8]| recognizer_with(choices, &[value]).finish().unwrap().envelope;
     assert_eq!(envelope(json, ROW), None);
-    assert_eq!(envelope(json, EVENT), Some(Envelope::Debezium));
+    assert_eq!(envelope(json, EVENT), Some(Envelope::Recognized));
     assert_eq!(envelope(json, &in_connect(ROW)), Some(Envelope::Connect));
     assert_eq!(
         envelope(Choices { envelope: Some(Envelope::Absent), ..NOTHING }, EVENT),

@@ -60,6 +60,9 @@ pub(super) fn open(
         settings.fill(setting, profile.get(setting));
     }
     settings.fill("region", Some("us-east-1"));
+    // A bucket with Object Lock rejects an upload without a checksum. The signature needs this hash anyway.
+    let checksum = settings.take("checksum_algorithm").unwrap_or_else(|| "sha256".to_owned());
+    settings.fill("checksum_algorithm", Some(checksum).filter(|name| !name.eq_ignore_ascii_case("none")));
     settings.check_headers(&["aws_access_key_id", "aws_session_token", "aws_region"])?;
     check_endpoint(Cloud::Aws, settings.get("aws_endpoint_url_s3").or(settings.get("endpoint")))?;
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_client::Admin;
 use headwater_error::{Explain, Explanation};
 use headwater_registry::{
-    Export, Import, Imported, Precedence, REPLACED_SUFFIX, Registry, SchemaId, Version,
+    Export, Import, Imported, Precedence, REPLACED_SUFFIX, Registry, SchemaId, Version, split_context,
 };
 
 use super::failures;
@@ -37,6 +37,8 @@ pub(super) struct Outcome {
     pub(super) copied: BTreeSet<SchemaId>,
     /// The other ids of the source, with the reason.
     pub(super) failed: BTreeMap<SchemaId, Explanation>,
+    /// The ids that mean something else for one topic of the source, whose subject is in a context.
+    pub(super) failed_by_topic: BTreeMap<String, BTreeMap<SchemaId, Explanation>>,
     /// What differs from the source, and is tried again.
     pub(super) problems: Vec<Explanation>,
     /// The subjects that keep replaced schemas.
@@ -124,10 +126,28 @@ impl Importer<'_> {
             }
         }
         self.outcome.problems.extend(rejection);
+        self.find_ids_of_contexts();
         self.copy_settings(&names, &existing).await?;
         let mut outcome = self.outcome;
         outcome.failed.retain(|id, _| !outcome.copied.contains(id));
         Ok(outcome)
+    }
+
+    /// Each context has its own ids. The target has none, so it would decode such records with another subject's schema.
+    fn find_ids_of_contexts(&mut self) {
+        for Version { subject, id, .. } in &self.source.versions {
+            let (context, name) = split_context(subject);
+            if !context.is_empty()
+                && self.source.of_subject(name).iter().all(|one| one.id != *id)
+                && let Some(topic) = name.strip_suffix("-value").or_else(|| name.strip_suffix("-key"))
+            {
+                let reason = format!(
+                    "the id {id} of the subject `{subject}` belongs to a context, and the target has none"
+                );
+                let failed = self.outcome.failed_by_topic.entry(topic.to_owned()).or_default();
+                failed.insert(SchemaId::Number(*id), reason.into());
+            }
+        }
     }
 
     /// Makes the target assign only ids that the source does not. Returns the reason if the target rejects that. No

@@ -25,6 +25,10 @@ const LOOKUPS_MAX: usize = 16;
 /// a record or the user waits for a schema.
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// A registry at a URL may have a quota, so the pause is at least this long for each request of a copy. That makes one
+/// for each subject, and a few for the lists.
+const PAUSE_PER_REQUEST: Duration = Duration::from_millis(500);
+const LIST_REQUESTS: usize = 6;
 const REPORTED_PROBLEMS_MAX: usize = 5;
 const PROBLEM_CHARS_MAX: usize = 500;
 const ACTIVITY: &str = "registry";
@@ -149,19 +153,24 @@ impl Subjects {
         Ok(())
     }
 
-    /// Reads the source, and imports it if it has changed, or if there are problems and the caller `retries` them.
-    async fn update(&self, retries: bool) -> Result<()> {
+    /// Reads the source, and imports it if it has changed. Only a round reads all settings, and retries what has failed.
+    async fn update(&self, is_round: bool) -> Result<()> {
         let mut last = self.last.lock().await;
         let began = self.job.env().now();
         let scope = self.state.lock().scope.clone();
-        let (read, denial) = match self.source.export(&last.source).await {
+        let exported = if is_round {
+            self.source.export(&last.source).await
+        } else {
+            self.source.export_versions(&last.source).await
+        };
+        let (read, denial) = match exported {
             // Kafka also denies a topic that does not exist, so this source may have no schemas at all.
             Err(error) if error.status() == 403 && last.source.versions.is_empty() => {
                 (None, Some(error.context("schemas are not copied")))
             }
             read => (read?, None),
         };
-        let retries = retries && !self.state.lock().outcome.problems.is_empty();
+        let retries = is_round && !self.state.lock().outcome.problems.is_empty();
         if read.is_some() || retries || last.scope.as_ref() != Some(&scope) {
             let LastCopy { source: previous, locked, .. } = &mut *last;
             let Self { target, admin, job, .. } = self;
@@ -178,12 +187,18 @@ impl Subjects {
         }
         let now = self.job.env().now();
         let mut state = self.state.lock();
-        state.duration = now - began;
+        // A round can hold the lock while a record waits, and it takes longer.
+        state.duration = if is_round { now - began } else { state.duration.max(now - began) };
         state.outage = None;
         state.is_awaited = false;
         let highest = || last.source.versions.iter().map(|one| one.id).max().unwrap_or(0);
         state.remote_highest_id = last.source.revision.is_empty().then(highest);
-        state.due = Some(now + (state.duration * PAUSE_FACTOR).min(PAUSE_MAX));
+        if is_round {
+            let subjects = last.source.versions.chunk_by(|one, next| one.subject == next.subject).count();
+            let requests = if state.remote_highest_id.is_some() { subjects + LIST_REQUESTS } else { 0 };
+            let pause = (state.duration * PAUSE_FACTOR).min(PAUSE_MAX);
+            state.due = Some(now + pause.max(PAUSE_PER_REQUEST * requests as u32));
+        }
         self.job.unblocked(ACTIVITY);
         Ok(())
     }
@@ -309,9 +324,11 @@ impl Subjects {
     /// Returns why readers of the target could not decode the batches, or would use the wrong schema.
     fn obstacle(&self, name: &TopicPartition, read: &Read) -> Option<Explanation> {
         let state = self.state.lock();
-        let any = state.outcome.failed.values().next()?;
+        let Outcome { failed, failed_by_topic, .. } = &state.outcome;
+        let failures = || [Some(failed), failed_by_topic.get(&*name.topic)].into_iter().flatten();
+        let any = failures().flat_map(BTreeMap::values).next()?;
         let reason = match named_in(&read.batches) {
-            Some(ids) => ids.iter().find_map(|id| state.outcome.failed.get(id))?,
+            Some(ids) => ids.iter().find_map(|id| failures().find_map(|failed| failed.get(id)))?,
             None => any,
         };
         let hint = format!(

@@ -104,7 +104,7 @@ impl TopicFormats {
         if let Some(known) = self.0.lock().by_topic.get(topic) {
             return Ok(known.clone());
         }
-        let mut recognizer = Recognizer::new(&table.decoding, choices);
+        let mut recognizer = Recognizer::new(&table.decoding, choices).of_topic(topic);
         let own = fetched.iter().filter(|partition| partition.topic == *topic).cloned();
         sample_poll(&mut recognizer, limits, own).map_err(RecognitionError::Decode)?;
         let recognized =

@@ -56,7 +56,8 @@ impl ExportPlan {
             envelope: found.envelope.map_or("auto", Envelope::name),
             wraps_values: found.wraps_values || given.wraps_values,
             description: found.description,
-            is_final: !recognizer.is_empty(),
+            // A table that has stored blank values as text cannot decode later ones.
+            is_final: !recognizer.is_empty() || found.format.is_none(),
         })
     }
 

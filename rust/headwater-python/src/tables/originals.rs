@@ -77,16 +77,17 @@ impl SchemaComparison {
         records: &Originals<'_>,
         [source, target]: &[Option<Schemas>; 2],
     ) -> Result<Option<Difference>, RegistryFailure> {
-        for id in records.schema_ids(&self.topic, source.as_ref())? {
+        for (subject, id) in records.schema_ids(&self.topic, source.as_ref())? {
             if self.equal.lock().contains(&id) {
                 continue;
             }
-            let text_in = |registry: &Option<Schemas>| match registry {
-                Some(registry) => registry.normalized(id),
+            let text_in = |registry: &Option<Schemas>, subject: &str| match registry {
+                Some(registry) => registry.normalized(subject, id),
                 None => Ok(None),
             };
-            let here = text_in(source)?;
-            let there = text_in(target)?;
+            let here = text_in(source, &subject)?;
+            // The target is another topic, which is taken to be in the default context.
+            let there = text_in(target, "")?;
             if here != there {
                 return Ok(Some((id.to_string(), here, there)));
             }

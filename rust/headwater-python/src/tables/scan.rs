@@ -158,6 +158,9 @@ impl IntoPyErr for ScanError {
             ScanError::Decode(DecodeError::TooLarge(error)) => {
                 headwater_client::ClientError::from(error).into_py_err(py)
             }
+            ScanError::Decode(DecodeError::Ambiguous(reason)) => {
+                ExceptionClass::Misuse.error(py, &reason, None, false, false)
+            }
             ScanError::Decode(error @ DecodeError::TooManyFields) => {
                 ExceptionClass::CorruptRecord.error(py, &error, None, false, false)
             }

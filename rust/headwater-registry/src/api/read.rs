@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::{Call, Decision, reply, unqualified, version_number};
 use crate::error::{Code, Result};
+use crate::names::split_context;
 use crate::records::Version;
 
 impl Call<'_> {
@@ -80,8 +81,10 @@ impl Call<'_> {
     pub(super) fn by_id(&self, id: &str) -> Result<&Version> {
         let number: i32 = id.parse().or_else(|_| Code::UnknownPath.fail("HTTP 404 Not Found"))?;
         // In the topic of another registry, each context (`:.name:subject`) has its own ids.
+        let subject = self.request.parameter("subject");
         let rank = |one: &&Version| {
-            (one.subject != self.request.parameter("subject"), one.subject.starts_with(":."))
+            let (context, name) = split_context(&one.subject);
+            (one.subject != subject, name != subject, !context.is_empty())
         };
         let mut found: Vec<_> = self.state.all().filter(|one| one.id == number).collect();
         found.sort_by_key(rank);
@@ -154,7 +157,8 @@ impl Call<'_> {
         let mut answer = json!(version.content);
         answer["schema"] = self.text(version)?.into();
         answer["guid"] = json!(version.guid);
-        if self.request.parameter("subject") == version.subject {
+        let subject = self.request.parameter("subject");
+        if subject == version.subject || subject == split_context(&version.subject).1 {
             answer["subject"] = json!(version.subject);
             answer["version"] = version.version.into();
         }
