@@ -100,11 +100,13 @@ pub(super) struct Fetcher {
     shared: Arc<Shared>,
     nodes: BTreeMap<i32, NodeState>,
     pending: FuturesUnordered<Pending>,
+    /// Until then, fetches name no rack, so that the leaders answer them.
+    without_rack_until: Option<Instant>,
 }
 
 impl Fetcher {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, nodes: BTreeMap::new(), pending: FuturesUnordered::new() }
+        Self { shared, nodes: BTreeMap::new(), pending: FuturesUnordered::new(), without_rack_until: None }
     }
 
     /// Runs until the consumer is closed or dropped.
@@ -365,6 +367,8 @@ impl Fetcher {
         room: usize,
     ) -> AbortHandle {
         let config = &self.shared.config;
+        let avoids_replicas = self.without_rack_until.is_some_and(|until| self.now() < until);
+        let rack = if avoids_replicas { "" } else { config.client_rack.as_str() };
         let state = self.nodes.entry(node).or_default();
         let fetches = requested.iter().map(|(name, (parameters, _))| (name.clone(), *parameters)).collect();
         let session = state.session.next_request(&fetches);
@@ -378,7 +382,7 @@ impl Fetcher {
             session_epoch: session.session_epoch,
             topics: session.topics,
             forgotten_topics_data: session.forgotten,
-            rack_id: config.client_rack.as_str().into(),
+            rack_id: rack.into(),
             ..Default::default()
         };
         let client = self.shared.client.clone();

@@ -51,6 +51,9 @@ struct Shared {
     /// Tells the reader that it may have new results.
     arrived: Notify,
     has_checked_id: AtomicBool,
+    /// Whether a fetch from a nearby replica has failed. Requests then name no rack, because a replica that only this
+    /// client cannot reach stays in sync, and its leader would name it again.
+    avoids_replicas: AtomicBool,
     unknown_topic_answers: AtomicU32,
 }
 
@@ -74,6 +77,7 @@ impl Fetcher {
             wanted: Notify::new(),
             arrived: Notify::new(),
             has_checked_id: AtomicBool::new(false),
+            avoids_replicas: AtomicBool::new(false),
             unknown_topic_answers: AtomicU32::new(0),
         });
         Fetcher { task: env.spawn("scan fetcher", shared.clone().run()), shared }
@@ -141,10 +145,17 @@ impl Shared {
             Err(error) => {
                 let names = Vec::from_iter(request.partitions.iter().map(|requested| self.name(requested)));
                 let error = error.in_fetch_of(&mut names.iter());
-                let failed = || {
-                    if error.retriable() { Outcome::Nothing } else { Outcome::Failed(error.clone().into()) }
+                let failed = |requested: &PartitionRequest| {
+                    if requested.is_at_replica {
+                        self.avoids_replicas.store(true, Ordering::Relaxed);
+                        Outcome::Redirect(None)
+                    } else if error.retriable() {
+                        Outcome::Nothing
+                    } else {
+                        Outcome::Failed(error.clone().into())
+                    }
                 };
-                let outcomes = request.partitions.iter().map(|_| failed()).collect();
+                let outcomes = request.partitions.iter().map(failed).collect();
                 (outcomes, Rechecks { metadata: error.retriable(), ..Rechecks::default() })
             }
         };
@@ -200,7 +211,15 @@ impl Shared {
         };
         let config = self.consumer.config();
         let max_wait_ms = config.fetch_max_wait_ms as i32;
-        FetchRequest { max_wait_ms, min_bytes: 1, ..fetch_request(config, vec![topic], request.bytes_max) }
+        let mut fetch = FetchRequest {
+            max_wait_ms,
+            min_bytes: 1,
+            ..fetch_request(config, vec![topic], request.bytes_max)
+        };
+        if self.avoids_replicas.load(Ordering::Relaxed) {
+            fetch.rack_id = "".into();
+        }
+        fetch
     }
 
     /// Interprets the answer about the partition with this index in its request.

@@ -20,6 +20,9 @@ use crate::offsets::{self, OffsetAndMetadata, OffsetAndTimestamp};
 
 /// How long to read from a preferred replica before asking the leader again (KIP-392).
 const PREFERRED_REPLICA: Duration = Duration::from_secs(300);
+/// How long to read from the leaders after a fetch from a preferred replica has failed. A replica that only this client
+/// cannot reach stays in sync, so its leader would name it again at once.
+const AFTER_FAILED_REPLICA: Duration = Duration::from_secs(60);
 
 impl Fetcher {
     pub(super) fn handle(&mut self, event: Event) {
@@ -141,7 +144,7 @@ impl Fetcher {
                 }
                 state.not_before = Some(pause);
                 self.shared.client.request_refresh();
-                if !error.retriable() {
+                if !self.return_to_leaders(node, requested.keys()) && !error.retriable() {
                     self.shared.state().fail(error);
                 }
                 return;
@@ -163,6 +166,21 @@ impl Fetcher {
         if stale {
             self.shared.client.request_refresh();
         }
+    }
+
+    /// Stops reading these partitions from the preferred replica `node`. Returns whether it was that for any of them.
+    fn return_to_leaders<'a>(&mut self, node: i32, names: impl Iterator<Item = &'a TopicPartition>) -> bool {
+        let mut was_preferred = false;
+        let mut state = self.shared.state();
+        for name in names {
+            let Some(partition) = state.partitions.get_mut(name) else { continue };
+            was_preferred |= partition.preferred.take_if(|(replica, _)| *replica == node).is_some();
+        }
+        drop(state);
+        if was_preferred {
+            self.without_rack_until = Some(self.now() + AFTER_FAILED_REPLICA);
+        }
+        was_preferred
     }
 
     /// Processes one partition of a response. Returns whether the metadata seems to be stale.
