@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 import time
+from collections.abc import Callable
 from datetime import UTC, datetime
 
 from headwater._headwater import Admin, SchemaComparison, TableRows, span_of_records
@@ -12,6 +13,8 @@ from headwater.errors import AuthorizationError, MisuseError
 # Few topics have a shorter retention.
 _UNKNOWN_RETENTION_MS = 3_600_000
 _NEW_TIMESTAMPS = "give the records the current time with `new_timestamps`"
+
+Check = Callable[[TableRows], None]
 
 
 def settings_of(admin: Admin, topic: str) -> dict[str, str]:

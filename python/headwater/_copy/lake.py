@@ -18,14 +18,13 @@ import pyarrow.compute as pc
 from headwater._clients.read_options import ReadOptions
 from headwater._clients.types import Offsets
 from headwater._copy.checkpoints import Checkpoint
-from headwater._copy.sources import COLUMNS, Check, Step, raw_plan
+from headwater._copy.sources import COLUMNS, Step, raw_plan
 from headwater._display import status_line
 from headwater._headwater import TableRows, selected_records
-from headwater._runtime.checkpoints import accept
 from headwater._sources.names import DECODED, RAW, TOMBSTONE
 from headwater.errors import MisuseError
 from headwater.lake._readers.lakes import Lake
-from headwater.lake._readers.table_source import TableSource
+from headwater.lake._readers.table_source import TableSource, open_table_source
 
 _KEY_BYTES = "__key_bytes"
 # A merge holds one block of each run that overlaps its position.
@@ -64,9 +63,8 @@ class LakeRecords:
         options = checkpoint.applied_to(self._options) if checkpoint else self._options
         # A value that does not fit the columns is as good as any other.
         options = replace(options, lake=self._location, filter=None, bad_rows="column")
-        source = TableSource(self._topic, self._cluster, options)
+        source = open_table_source(self._topic, self._cluster, options, for_copy=True)
         names = self._names(source)
-        accept(source.gaps(), options.on_data_loss)
         self._blocks.clear()
         with status_line.task(f"reading `{self._location}`") as show_wait:
             for batch in source.narrow(list(names.values())).batches():
@@ -126,10 +124,10 @@ class LakeRecords:
         self._file.seek(block.position)
         return pa.ipc.read_record_batch(pa.py_buffer(self._file.read(block.size)), self._schema)
 
-    def preview(self, check: Check) -> None:
+    def preview(self) -> Iterator[TableRows]:
         for blocks in self._blocks.values():
             for block in blocks:
-                check(TableRows(self._read(block)))
+                yield TableRows(self._read(block))
 
     def steps(self) -> Iterator[Step]:
         for blocks in self._blocks.values():

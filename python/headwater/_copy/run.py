@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing
+from dataclasses import replace
 from functools import partial
 from os import PathLike
 from typing import Any, Literal
@@ -12,23 +13,21 @@ from headwater._arguments.mistakes import explained
 from headwater._clients.read_options import ReadOptions
 from headwater._clients.types import ClusterLike, ClusterOrFiles, Position
 from headwater._copy import checkpoints
-from headwater._copy.checks import Timestamps, check_schemas, settings_of
+from headwater._copy.checkpoints import Checkpoint
+from headwater._copy.checks import Check, Timestamps, check_schemas, settings_of
 from headwater._copy.progress import CopyProgress
-from headwater._copy.sources import Check, Records, Step, TopicRecords, raw_plan
-from headwater._copy.writer import Writer
+from headwater._copy.sources import Records, Step, TopicRecords, raw_plan
+from headwater._copy.writer import Writer, open_producer
 from headwater._display import notebook, status_line
-from headwater._headwater import SchemaComparison, TableRows, is_backup, pinned
+from headwater._headwater import SchemaComparison, is_backup, pinned
 from headwater._process.extras import require
 from headwater._runtime.clients import Clients
 from headwater._runtime.topics import ensure_topic
 from headwater._scans.scan import check_topic_name
-from headwater.errors import BrokerError, MisuseError
+from headwater.errors import HeadwaterError, MisuseError
 
 _EXAMPLE = 'headwater.copy("orders", cluster, "orders-again")'
 _PARTITIONERS = ("murmur2_random", "consistent_random")
-_REQUEST_BYTES_MIN = 1 << 20
-_REQUEST_BYTES_MAX = 64 << 20
-_CLOSE_SECONDS = 5
 
 
 @explained
@@ -113,25 +112,17 @@ def copy(
         stack.enter_context(notebook.quiet(only_progress=True))
         admin = stack.enter_context(target.admin())
         records = stack.enter_context(closing(_open(topic, origin, options, None if are_files else reader)))
-        # Only a copy that can begin creates its target.
+        # Only a copy whose range exists creates its target.
         first = None
         if to not in admin.list_topics(internal=True):
             first = records.pin(None)
             ensure_topic(admin, to, len(first.end), None)
         described = admin.describe_topic(to)
         settings = settings_of(admin, to)
+
         what = (topic, records.identity, asked.offset_limits, asked.times, filter or None)
         name = checkpoints.name_of(*what, to, described.topic_id, partitioner)
-
-        request_bytes = min(max(int(settings.get("max.message.bytes", 0)), _REQUEST_BYTES_MIN), _REQUEST_BYTES_MAX)
-        producer = target.producer(
-            transactional_id=name,
-            partitioner=partitioner or _PARTITIONERS[0],
-            max_request_size=request_bytes,
-            buffer_memory=max(2 * request_bytes, 32 << 20),
-        )
-        stack.callback(producer.close, _CLOSE_SECONDS)
-        producer.init_transactions()
+        producer = stack.enter_context(open_producer(target, name, partitioner or _PARTITIONERS[0], settings))
         unfinished = checkpoints.load(target, admin, name)
         if unfinished:
             notebook.note(f"continuing an unfinished copy after {unfinished.records:,} records")
@@ -144,39 +135,42 @@ def copy(
         if source is not None:
             registries = SchemaComparison(topic, (origin, options), (cluster, ReadOptions(config=target.connection)))
             checks.append(partial(check_schemas, registries))
-
-        def check(rows: TableRows) -> None:
-            for each in checks:
-                each(rows)
-
-        def checked_steps() -> Iterator[Step]:
-            for step in records.steps():
-                if step.rows is not None:
-                    check(step.rows)
-                yield step
-
-        if checks:
-            records.preview(check)
         keeps_partitions = partitioner is None and len(checkpoint.end) <= partitions
         writer = Writer(producer, name, to, keeps_partitions=keeps_partitions, keeps_timestamps=not new_timestamps)
-        earlier = checkpoint.records
-        report = CopyProgress(0, earlier, checkpoint.offsets, checkpoint.lag)
-        succeeded = False
-        try:
-            for committed in writer.write(checked_steps(), checkpoint):
-                report = CopyProgress(committed.records - earlier, earlier, committed.offsets, committed.lag)
-                display.show(report)
-            writer.finish()
-            succeeded = True
-        except BaseException as error:
-            if report.records + earlier:
-                notebook.note(f"the copy is unfinished, and the same arguments continue it; it has {report}")
-            if isinstance(error, BrokerError) and error.code in ("PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH"):
-                raise error.reworded(hint="if the same copy was started again, that run continues it") from None
-            raise
-        finally:
-            display.finish(succeeded=succeeded)
-    return CopyProgress(report.records, earlier, report.offsets, 0)
+        return _transfer(_checked_steps(records, checks), writer, checkpoint, display)
+
+
+def _checked_steps(records: Records, checks: list[Check]) -> Iterator[Step]:
+    for rows in records.preview() if checks else ():
+        for check in checks:
+            check(rows)
+    for step in records.steps():
+        if step.rows is not None:
+            for check in checks:
+                check(step.rows)
+        yield step
+
+
+def _transfer(
+    steps: Iterator[Step], writer: Writer, checkpoint: Checkpoint, display: status_line.Display[CopyProgress]
+) -> CopyProgress:
+    earlier = checkpoint.records
+    report = CopyProgress(0, earlier, checkpoint.offsets, checkpoint.lag)
+    try:
+        for committed in writer.write(steps, checkpoint):
+            report = replace(report, records=committed.records - earlier, lag=committed.lag)
+            display.show(report)
+        writer.finish()
+    except BaseException as error:
+        display.finish(succeeded=False)
+        if isinstance(error, HeadwaterError) and error.code in ("PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH"):
+            hint = "if the same copy was started again, that run continues it; otherwise run it again"
+            raise error.reworded("the cluster has ended the transaction of this copy", hint=hint) from None
+        if earlier or writer.has_committed:
+            notebook.note("the copy is unfinished; run it again with the same arguments to continue")
+        raise
+    display.finish(succeeded=True)
+    return replace(report, lag=0)
 
 
 def _open(topic: str, cluster: Any, options: ReadOptions, clients: Clients | None) -> Records:

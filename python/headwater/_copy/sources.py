@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any, NamedTuple, Protocol
 
@@ -21,8 +21,6 @@ _ROUND_OFFSETS = 2_000_000
 _TURN_OFFSETS_MIN = 10_000
 # How many offsets at each end of a partition are checked before the first record is sent.
 _SAMPLE_OFFSETS = 1_000
-
-Check = Callable[[TableRows], None]
 
 
 class Step(NamedTuple):
@@ -45,8 +43,8 @@ class Records(Protocol):
     def pin(self, checkpoint: Checkpoint | None) -> Checkpoint:
         """Fixes the range of a new copy, or the rest of an unfinished one. Fails if the source no longer has it."""
 
-    def preview(self, check: Check) -> None:
-        """Passes the records to `check` that are cheap to read twice."""
+    def preview(self) -> Iterator[TableRows]:
+        """Yields the records that are cheap to read twice."""
 
     def steps(self) -> Iterator[Step]:
         """Yields the pinned records, each partition in its order."""
@@ -114,13 +112,12 @@ class TopicRecords:
             if later[at][0] == first
         ]
 
-    def preview(self, check: Check) -> None:
+    def preview(self) -> Iterator[TableRows]:
         ranges = self._plan.ranges.items()
         firsts = {at: (first, min(first + _SAMPLE_OFFSETS, end)) for at, (first, end) in ranges}
         lasts = {at: (max(firsts[at][1], end - _SAMPLE_OFFSETS), end) for at, (_, end) in ranges}
         for part in (firsts, lasts):
-            for rows in self._plan.narrow(part).batches():
-                check(rows)
+            yield from self._plan.narrow(part).batches()
 
     def steps(self) -> Iterator[Step]:
         unread = self._plan.ranges

@@ -10,17 +10,36 @@ import signal
 import threading
 import time
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from headwater._copy import checkpoints
 from headwater._copy.checkpoints import Checkpoint
 from headwater._copy.sources import Step
 from headwater._headwater import Producer, TableRows
+from headwater._runtime.clients import Clients
+from headwater.errors import HeadwaterError
 
 # The size of a transaction follows the speed of the target, so that it stays far below `transaction.timeout.ms`.
 _BYTES_MIN = 1 << 20
 _BYTES_MAX = 64 << 20
 _SECONDS = 1.0
+_CLOSE_SECONDS = 5
+
+
+@contextmanager
+def open_producer(clients: Clients, name: str, partitioner: str, settings: dict[str, str]) -> Iterator[Producer]:
+    """Yields a producer for a topic with these settings. It has fenced earlier runs, and aborted their transaction."""
+    request_bytes = min(max(int(settings.get("max.message.bytes", 0)), _BYTES_MIN), _BYTES_MAX)
+    producer = clients.producer(
+        transactional_id=name, partitioner=partitioner, max_request_size=request_bytes, buffer_memory=2 * _BYTES_MAX
+    )
+    try:
+        producer.init_transactions()
+        yield producer
+    finally:
+        # Everything is committed, or the error on its way says why not.
+        with suppress(HeadwaterError):
+            producer.close(_CLOSE_SECONDS)
 
 
 class Writer:
@@ -33,13 +52,16 @@ class Writer:
         self._partition = "partition" if keeps_partitions else None
         self._timestamp = "timestamp" if keeps_timestamps else None
         self._bytes_max = _BYTES_MIN
+        self.has_committed = False
 
     def write(self, steps: Iterable[Step], checkpoint: Checkpoint) -> Iterator[Checkpoint]:
         """Yields the checkpoint of each commit."""
         for batches, position in self._transactions(steps):
             checkpoint = checkpoint.after(position, sum(map(len, batches)))
             began = time.monotonic()
-            self._commit(batches, checkpoint)
+            with _deferred_interrupts():
+                self._commit(batches, checkpoint)
+                self.has_committed = True
             if batches:
                 bytes_per_second = sum(rows.nbytes for rows in batches) / max(time.monotonic() - began, 1e-3)
                 self._bytes_max = min(max(int(bytes_per_second * _SECONDS), _BYTES_MIN), _BYTES_MAX)
@@ -47,7 +69,9 @@ class Writer:
 
     def finish(self) -> None:
         """Forgets the copy. As a separate last step, it lets a run that is killed after its last records continue."""
-        self._commit([], None)
+        # A run that reports an interruption must be one that the next run continues.
+        with suppress(KeyboardInterrupt), _deferred_interrupts():
+            self._commit([], None)
 
     def _transactions(self, steps: Iterable[Step]) -> Iterator[tuple[list[TableRows], dict[int, int]]]:
         batches: list[TableRows] = []
@@ -70,7 +94,7 @@ class Writer:
 
     def _commit(self, batches: list[TableRows], checkpoint: Checkpoint | None) -> None:
         producer = self._producer
-        with _deferred_interrupts(), producer.transaction():
+        with producer.transaction():
             for rows in batches:
                 producer.send_arrow(
                     self._topic,

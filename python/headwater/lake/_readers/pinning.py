@@ -9,8 +9,9 @@ The topic fills no other gap, because rows that have expired or were deleted mus
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from posixpath import dirname
 from typing import Any
 
@@ -39,14 +40,18 @@ class DeletedTopicOptions(ReadOptions):
     table_end: Offsets
 
 
-def pin_rows(plans: Plans, partitions: Sequence[int] | None) -> Snapshot:
-    """Loads the table, pins the topic, and reports what the rows lack."""
-    return _Pinning(plans, partitions).snapshot()
+def pin_rows(plans: Plans, partitions: Sequence[int] | None, *, for_copy: bool) -> Snapshot:
+    """Loads the table, pins the topic, and reports what the rows lack.
+
+    A copy needs every record and none of their fields. So for it, missing rows are a loss, and bad values are fine.
+    """
+    return _Pinning(plans, partitions, for_copy).snapshot()
 
 
 class _Pinning:
-    def __init__(self, plans: Plans, partitions: Sequence[int] | None) -> None:
+    def __init__(self, plans: Plans, partitions: Sequence[int] | None, for_copy: bool) -> None:
         options = plans.options
+        self._for_copy = for_copy
         self._address = TableAddress(options.lake, options.catalog, options.storage_options)
         self._table = table = self._address.table()
         assert table.state is not None
@@ -82,11 +87,11 @@ class _Pinning:
         selection = self._selection
         files = sorted(table.files(), key=lambda file: (dirname(file.path), file.first_row, file.path))
         if missing := self._missing(selection.among(files, state)):
-            report_missing(table, list(missing))
+            self._lacks(f"files of the table `{table.name}` are missing", lambda _: report_missing(table, [*missing]))
             files = [file for file in files if file not in missing]
             state = state.with_flaw(Flaw.DELETED_ROWS)
         elif Flaw.DELETED_ROWS in state.flaws and not selection.begins_in(files, state):
-            note_once(f"rows of the table `{table.name}` have expired or were deleted, and this scan lacks them")
+            self._lacks(f"rows of the table `{table.name}` have expired or were deleted, and this scan lacks them")
         self._check_start(state, files)
         state = self._with_first_offsets(state, files)
         self._report_left_out(state, files)
@@ -94,7 +99,13 @@ class _Pinning:
         # Raises an error if the table lacks a column that the bounds need.
         needed_fields(state.columns, selection.columns)
         plans, whole = self._read_topic(state, ends)
-        self._check_values(state, whole, plans)
+        if not self._for_copy:
+            self._check_values(state, whole, plans)
+        elif Flaw.REPEATED_OFFSETS in whole.flaws:
+            raise MisuseError(
+                f"the topic of `{table.name}` was recreated or truncated, so its offsets do not order the records",
+                hint="select and sort its rows with SQL, and send them with `send_arrow`",
+            )
 
         *head, tail = map(Records.of, plans)
         fields = whole.fields
@@ -115,6 +126,12 @@ class _Pinning:
             tail=tail,
             lacks_beginning=not has_start and any(self._starts.get(at) for at in state.first_offsets or ()),
         )
+
+    def _lacks(self, problem: str, report: Callable[[str], object] = note_once) -> None:
+        if self._for_copy:
+            self._feed.accept([Loss("deleted", problem)])
+        else:
+            report(problem)
 
     def _check_values(self, state: State, whole: State, plans: list[ExportPlan]) -> None:
         """Stops at a record that would stop an export, and warns of stored values that differ from their records."""
@@ -236,14 +253,13 @@ class _Pinning:
         lacks_times = intersect((since, until), self._bounds.times) != self._bounds.times
         lacks_partitions = self._selection.partitions is None and state.reading.partitions is not None
         if lacks_times or lacks_partitions:
-            warn(
-                f"the table `{name}` only has some times or partitions of its topic, and this scan lacks the other "
-                "records",
-                hint="pass the `start`, `end` and `partitions` of the export, or leave out `lake`",
-                arguments={"start": None, "end": None, "partitions": None, "lake": None},
-            )
+            problem = f"the table `{name}` only has some times or partitions of its topic"
+            hint = "pass the `start`, `end` and `partitions` of the export, or leave out `lake`"
+            arguments = dict.fromkeys(["start", "end", "partitions", "lake"])
+            report = partial(warn, hint=hint, arguments=arguments)
+            self._lacks(f"{problem}, and this scan lacks the other records", report)
         elif Flaw.SKIPPED_RECORDS in state.flaws and state.reading.times[0] is None:
-            note_once(f"the table `{name}` does not have all records of its topic, and this scan lacks them too")
+            self._lacks(f"the table `{name}` does not have all records of its topic, and this scan lacks them too")
 
     def _missing(self, files: list[DataFile]) -> set[DataFile]:
         """Returns the files that someone has deleted. A file that was merged just now is not one of them."""

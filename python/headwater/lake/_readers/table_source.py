@@ -44,8 +44,8 @@ class _View(NamedTuple):
     on_data_loss: str
 
 
-def open_table_source(topic: str, cluster: Any, options: ReadOptions) -> TableSource:
-    """Checks the options. The first use of the result pins its rows."""
+def open_table_source(topic: str, cluster: Any, options: ReadOptions, *, for_copy: bool = False) -> TableSource:
+    """Checks the options. The first use of the result pins its rows. `pin_rows` explains `for_copy`."""
     if options.sample is not None:
         raise MisuseError("`sample` has no effect with `lake`", arguments={"sample": None, "lake": None})
     if options.grace is not None:
@@ -58,7 +58,7 @@ def open_table_source(topic: str, cluster: Any, options: ReadOptions) -> TableSo
     plans.bounds()
     batch_size = options.batch_size or BATCH_ROWS_MAX
     view = _View(options.columns, bool(options.include_metadata), batch_size, options.on_data_loss)
-    return TableSource(partial(pin_rows, plans, options.partitions), view)
+    return TableSource(partial(pin_rows, plans, options.partitions, for_copy=for_copy), view)
 
 
 class TableSource(ProjectedSource):

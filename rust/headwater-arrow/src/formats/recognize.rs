@@ -330,6 +330,11 @@ impl Recognizer {
         self.choices.allow_bytes() && counts.decodable > 0 && !counts.is_rare(counts.undecodable())
     }
 
+    /// Begins a new sample. Formats and change events that were seen before still count.
+    pub(crate) fn forget_counts(&mut self) {
+        self.counts = Default::default();
+    }
+
     /// Counts the values that `add_values` adds as a new sample, which replaces the earlier counts unless it is
     /// smaller. Formats and change events that were seen before still count.
     pub(crate) fn count_again<E>(

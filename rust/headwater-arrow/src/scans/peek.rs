@@ -31,6 +31,8 @@ const OFFSETS_PER_END: i64 = 10;
 /// size.
 const WINDOWS: i64 = 16;
 const OFFSETS_PER_WINDOW: i64 = 64;
+/// With a selector, it reads this many of the selected records instead.
+const SELECTED_VALUES: usize = 1000;
 /// How many values [`first_record_type`] examines. Plain JSON has no type, and must not be read twice.
 const TYPE_SEARCH_VALUES: usize = 100;
 /// The most fetched bytes that are cached for the next pass.
@@ -117,6 +119,17 @@ pub fn sample_topic(
     let extent = plan.extent_in(source)?;
     // A separate cache, because the next pass gains more from the first batches than from these.
     let mut fetched = ReadCache::default();
+    if plan.selector.is_some() {
+        // The records that are left out must not make the format of the others ambiguous.
+        let limits = BatchLimits { rows: SELECTED_VALUES, ..plan.limits };
+        let selected = ScanPlan { limits, projection: value_columns(), ..plan.clone() };
+        let mut count = 0;
+        recognizer.forget_counts();
+        return read(&selected, &extent, &extent.ranges(), source, &mut fetched, &mut |_, batch| {
+            count += batch.num_rows();
+            add_values(recognizer, &batch).map(|()| count < SELECTED_VALUES)
+        });
+    }
     recognizer.count_again(|recognizer| {
         for window in windows(&extent.ranges()) {
             let mut visit = |_, batch: RecordBatch| add_values(recognizer, &batch).map(|()| true);

@@ -1,0 +1,384 @@
+"""`headwater copy`, which appends a range of records to another topic."""
+
+import json
+import random
+import signal
+import subprocess
+import sys
+import time
+import uuid
+from collections import defaultdict
+
+import confluent_kafka
+import headwater
+import pyarrow as pa
+import pytest
+from headwater._copy import lake, sources, writer
+from headwater.errors import DataLossError, DataLossWarning, HeadwaterError, MisuseError
+from support.server import HEADWATER, QUICK_GROUPS
+from support.server import headwater as command
+from support.waiting import until
+
+pytestmark = pytest.mark.strict_warnings
+
+DAY_MS = 86_400_000
+# 2024-01-01.
+OLD_MS = 19_723 * DAY_MS
+
+
+@pytest.fixture(scope="module")
+def other():
+    with headwater.Broker(config=QUICK_GROUPS) as broker:
+        yield broker
+
+
+@pytest.fixture
+def small_steps(monkeypatch):
+    """Commits after each 10 offsets of a partition."""
+    monkeypatch.setattr(sources, "_ROUND_OFFSETS", 10)
+    monkeypatch.setattr(sources, "_TURN_OFFSETS_MIN", 10)
+    monkeypatch.setattr(lake, "_BLOCK_BYTES", 500)
+    monkeypatch.setattr(lake, "_STEP_BYTES", 2000)
+    monkeypatch.setattr(writer, "_SECONDS", 0)
+
+
+def new_name():
+    return f"t-{uuid.uuid4().hex[:8]}"
+
+
+def create(cluster, partitions, **settings):
+    name = new_name()
+    topic_config = {key.replace("_", "."): value for key, value in settings.items()}
+    with headwater.Admin(cluster) as admin:
+        admin.create_topic(name, partitions=partitions, topic_config=topic_config)
+    return name
+
+
+def fill(cluster, count=90, partitions=3):
+    """Creates a topic with records of three days, which are out of order, and in partitions that no hash has chosen."""
+    topic = create(cluster, partitions, retention_ms=-1)
+    chance = random.Random(0)
+    with headwater.Producer(cluster) as producer:
+        for number in range(count):
+            value = None if number % 10 == 9 else f'{{ "n" : {number}, "price": 1.10, "odd": {number % 2} }}'
+            key = [None, b"", b"\xff\0"][number % 7] if number % 7 < 3 and number > 20 else f"k{number % 5}"
+            headers = [("a", b"1"), ("a", None), ("b", b"")][: number % 4]
+            timestamp = OLD_MS + chance.randrange(3 * DAY_MS)
+            partition = chance.randrange(partitions)
+            producer.produce(topic, value, key=key, headers=headers, partition=partition, timestamp=timestamp)
+    return topic
+
+
+def records(topic, cluster, columns=("key", "value", "headers", "timestamp"), **options):
+    """Returns the records of each partition, in order."""
+    found = defaultdict(list)
+    scan = headwater.scan(topic, cluster, value_format="bytes", columns=[*columns, "partition"], **options)
+    for row in scan.to_arrow().to_pylist():
+        found[row.pop("partition")].append(row)
+    return found
+
+
+def count(topic, cluster, **options):
+    return headwater.scan(topic, cluster, value_format="bytes", **options).count()
+
+
+class Interrupted(Exception):
+    pass
+
+
+def after(records_min):
+    def interrupt(progress):
+        if progress.records >= records_min:
+            raise Interrupted
+
+    return interrupt
+
+
+def test_records_stay_exact_and_a_finished_copy_copies_again(broker):
+    topic = fill(broker)
+    to = new_name()
+    assert headwater.copy(topic, broker, to) == headwater.types.CopyProgress(90, 0, 90, 0)
+    expected = records(topic, broker)
+    assert records(to, broker) == expected
+    assert headwater.copy(topic, broker, to).records == 90
+    assert records(to, broker) == {at: 2 * rows for at, rows in expected.items()}
+
+
+def test_a_range_and_a_filter_in_another_cluster(broker, other):
+    topic = fill(broker)
+    selection = {"start": "2024-01-02", "end": "2024-01-03", "filter": "odd = 1"}
+    copied = headwater.copy(topic, other, topic, source=broker.bootstrap_servers, **selection).records
+    assert 0 < copied < 30
+    assert records(topic, other) == records(topic, broker, **selection)
+
+
+def test_only_committed_records_are_copied_also_into_their_own_topic(broker, topic):
+    with headwater.Producer(broker, transactional_id=topic) as producer:
+        producer.init_transactions()
+        for value, end in [("kept", producer.commit_transaction), ("aborted", producer.abort_transaction)]:
+            producer.begin_transaction()
+            producer.produce(topic, value, partition=1)
+            producer.flush()
+            end()
+    assert headwater.copy(topic, broker, topic).records == 1
+    assert records(topic, broker, ["value"]) == {1: [{"value": b"kept"}] * 2}
+
+
+def test_an_interrupted_copy_continues_its_first_range(broker, small_steps):
+    topic = fill(broker)
+    to = new_name()
+    expected = records(topic, broker, start=-25)
+    with pytest.raises(Interrupted):
+        headwater.copy(topic, broker, to, start=-25, progress=after(20))
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, "later")
+    assert headwater.copy(topic, broker, new_name(), start=-25).earlier_records == 0
+    result = headwater.copy(topic, broker, to, start=-25)
+    assert (result.earlier_records, result.records + 20) == (20, result.offsets)
+    assert records(to, broker) == expected
+
+
+def test_ctrl_c_completes_the_open_transaction(broker, small_steps, monkeypatch):
+    topic = fill(broker)
+    to = new_name()
+    store = writer.checkpoints.store
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(writer.checkpoints, "store", lambda *args: (signal.raise_signal(signal.SIGINT), store(*args)))
+        headwater.copy(topic, broker, to)
+    assert headwater.copy(topic, broker, to).earlier_records == 10
+    assert records(to, broker, isolation_level="read_uncommitted") == records(topic, broker)
+
+
+def test_a_second_run_takes_over_from_the_first(broker, small_steps):
+    topic = fill(broker)
+    to = new_name()
+    with pytest.raises(HeadwaterError, match="that run continues it"):
+        headwater.copy(topic, broker, to, progress=lambda _: headwater.copy(topic, broker, to))
+    assert records(to, broker) == records(topic, broker)
+
+
+@pytest.mark.long
+@pytest.mark.unix("SIGKILL")
+def test_kills_cause_no_duplicate(broker):
+    topic = fill(broker, 300)
+    to = new_name()
+    # Dies in its third transaction, after its records and its position have reached the broker.
+    program = f"""
+import os, headwater
+from headwater._copy import checkpoints, sources, writer
+sources._ROUND_OFFSETS = sources._TURN_OFFSETS_MIN = 30
+writer._SECONDS = 0
+store, calls = checkpoints.store, []
+def die(producer, *arguments):
+    store(producer, *arguments)
+    calls.append(producer.flush())
+    if len(calls) == 3:
+        os.kill(os.getpid(), 9)
+checkpoints.store = die
+headwater.copy({topic!r}, {broker.bootstrap_servers!r}, {to!r})
+"""
+    for _ in range(2):
+        assert subprocess.run([sys.executable, "-c", program], check=False).returncode == -signal.SIGKILL
+    result = json.loads(command("copy", topic, to, "-b", broker.bootstrap_servers, "--json").stdout)
+    assert (result["earlier_records"], result["records"]) == (120, 180)
+    assert records(to, broker) == records(topic, broker)
+    assert count(to, broker, isolation_level="read_uncommitted") > 300
+
+
+@pytest.mark.slow
+@pytest.mark.unix("SIGKILL")
+def test_a_large_copy_under_kills(broker):
+    topic = create(broker, 6)
+    to = create(broker, 6)
+    with headwater.Producer(broker) as producer:
+        producer.produce_many(topic, (f"{number:0300}" for number in range(1_000_000)), map(str, range(1_000_000)))
+    arguments = ["copy", topic, to, "-b", broker.bootstrap_servers]
+    with headwater.Admin(broker) as admin:
+        partitions = [(to, at) for at in range(6)]
+        for number in (signal.SIGKILL, signal.SIGINT, signal.SIGKILL, signal.SIGTERM):
+            goal = sum(admin.list_offsets(partitions).values()) + 30_000
+            with subprocess.Popen([*HEADWATER, *arguments]) as process:
+                until(lambda goal=goal: sum(admin.list_offsets(partitions).values()) > goal)
+                process.send_signal(number)
+            assert process.returncode == (-number if number == signal.SIGKILL else 130)
+    command(*arguments)
+    columns = ["partition", "key", "value", "timestamp"]
+    tables = [headwater.scan(name, broker, value_format="bytes", columns=columns).to_arrow() for name in (topic, to)]
+    assert tables[0].equals(tables[1])
+
+
+@pytest.mark.parametrize("partitioner", ["murmur2_random", "consistent_random"])
+def test_keys_go_where_confluent_kafka_sends_them(broker, partitioner):
+    keys = [random.Random(number).randbytes(1 + number % 20) for number in range(300)]
+    topic = create(broker, 2)
+    theirs, ours, copied = (create(broker, 7) for _ in range(3))
+    settings = {} if partitioner == "consistent_random" else {"partitioner": partitioner}
+    confluent = confluent_kafka.Producer({"bootstrap.servers": broker.bootstrap_servers} | settings)
+    with headwater.Producer(broker, partitioner=partitioner) as producer:
+        for key in keys:
+            confluent.produce(theirs, b"", key=key)
+            producer.produce(ours, b"", key=key)
+            producer.produce(topic, b"", key=key)
+    assert confluent.flush(60) == 0
+    with pytest.raises(MisuseError, match=r"has 7 partitions and `.*` has 2"):
+        headwater.copy(topic, broker, copied)
+    headwater.copy(topic, broker, copied, partitioner=partitioner)
+
+    def places(name):
+        return sorted((row["key"], at) for at, rows in records(name, broker, ["key"]).items() for row in rows)
+
+    assert places(copied) == places(ours) == places(theirs)
+
+
+def test_one_partition_needs_no_partitioner_and_keeps_the_order(broker):
+    topic = fill(broker)
+    to = create(broker, 1)
+    headwater.copy(topic, broker, to)
+    assert records(to, broker)[0] == [row for rows in records(topic, broker).values() for row in rows]
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        ({"retention_ms": DAY_MS}, "would delete records from 2024-01-01T.* at once"),
+        ({"message_timestamp_type": "LogAppendTime"}, "would replace the timestamps"),
+    ],
+)
+def test_a_target_that_would_not_keep_the_timestamps_needs_new_ones(broker, settings, message):
+    topic = fill(broker)
+    to = create(broker, 3, **settings)
+    with pytest.raises(MisuseError, match=message):
+        headwater.copy(topic, broker, to)
+    assert count(to, broker, isolation_level="read_uncommitted") == 0
+    began_ms = int(time.time() * 1000)
+    headwater.copy(topic, broker, to, new_timestamps=True)
+    assert records(to, broker, ["key", "value"], start=f"@{began_ms}") == records(topic, broker, ["key", "value"])
+
+
+def test_an_old_record_outside_the_preview_stops_the_copy_where_it_can_continue(broker, small_steps, monkeypatch):
+    monkeypatch.setattr(sources, "_SAMPLE_OFFSETS", 5)
+    topic = create(broker, 1)
+    to = create(broker, 1, retention_ms=DAY_MS)
+    with headwater.Producer(broker) as producer:
+        producer.produce_many(topic, map(str, range(30)), timestamps=[None] * 15 + [OLD_MS] + [None] * 14)
+    with pytest.raises(MisuseError, match="would delete"):
+        headwater.copy(topic, broker, to)
+    with headwater.Admin(broker) as admin:
+        admin.alter_topic_config(to, {"retention.ms": -1})
+    assert headwater.copy(topic, broker, to).records == 20
+    assert records(to, broker, isolation_level="read_uncommitted") == records(topic, broker)
+
+
+def test_a_record_may_be_as_large_as_the_target_allows(broker):
+    topic, to = (create(broker, 1, max_message_bytes=4 << 20) for _ in range(2))
+    with headwater.Producer(broker, max_request_size=4 << 20) as producer:
+        producer.produce(topic, bytes(3 << 20))
+    assert headwater.copy(topic, broker, to).records == 1
+
+
+def test_a_schema_id_must_mean_the_same_in_the_target():
+    with headwater.Broker(config=QUICK_GROUPS) as source, headwater.Broker(config=QUICK_GROUPS) as target:
+
+        def send(cluster, topic, column):
+            with headwater.Producer(cluster) as producer:
+                producer.send_arrow(topic, pa.table({column: [1, 2]}), value_format="avro")
+
+        send(source, "first", "id")
+        send(source, "second", "price")
+        with pytest.raises(MisuseError, match="schema id 1 of the records does not exist in the target's registry"):
+            headwater.copy("first", target, "first", source=source)
+        send(target, "own", "id")
+        send(target, "own-too", "count")
+        assert headwater.copy("first", target, "first", source=source, filter="id = 2").records == 1
+        with pytest.raises(MisuseError, match="schema id 2 of the records is another schema"):
+            headwater.copy("second", target, "second", source=source)
+        assert count("second", target) == 0
+        # As a number of 8 bytes, this is no record with the schema 2.
+        with headwater.Producer(source) as producer:
+            producer.produce("numbers", (2 << 24).to_bytes(8))
+        assert headwater.copy("numbers", target, "numbers", source=source).records == 1
+
+
+@pytest.mark.parametrize("start", [0, "2024-01-01"])
+def test_a_range_that_is_gone_is_refused(broker, start):
+    topic = fill(broker)
+    to = new_name()
+    with headwater.Admin(broker) as admin:
+        admin.delete_records({(topic, 1): 5})
+        with pytest.raises(DataLossError, match=f"{topic}-1"):
+            headwater.copy(topic, broker, to, start=start)
+        assert to not in admin.list_topics()
+    with pytest.warns(DataLossWarning):
+        assert headwater.copy(topic, broker, to, start=start, on_data_loss="warn").records == 85
+    assert headwater.copy(topic, broker, to).records == 85
+
+
+def test_a_backup_completes_a_copy_whose_records_have_expired(broker, small_steps, tmp_path):
+    topic = fill(broker)
+    to = new_name()
+    expected = records(topic, broker)
+    headwater.copies.backup(broker, tmp_path, topics=topic, progress=False)
+    with pytest.raises(Interrupted):
+        headwater.copy(topic, broker, to, progress=after(10))
+    with headwater.Admin(broker) as admin:
+        admin.delete_records(topic)
+    with pytest.raises(DataLossError):
+        headwater.copy(topic, broker, to)
+    assert headwater.copy(topic, broker, to, source=tmp_path).records == 80
+    assert records(to, broker) == expected
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"original_values": True, "partition_by": "__timestamp"},
+        {"original_values": True, "partition_by": "odd", "format": "delta"},
+        {"value_format": "bytes"},
+    ],
+    ids=["days", "delta", "raw"],
+)
+def test_a_lake_returns_the_records_in_order(broker, small_steps, tmp_path, options):
+    topic = fill(broker, 200)
+    headwater.export(topic, broker, tmp_path, progress=False, **options)
+    with headwater.Admin(broker) as admin, headwater.Producer(broker) as producer:
+        exported = admin.list_offsets([(topic, at) for at in range(3)])
+        producer.produce(topic, '{"n":  -1, "odd": "not a number"}', key="late", partition=0)
+        producer.flush()
+        selection = {"start": "2024-01-02", "end": "2024-01-03", "filter": "odd = 1"}
+        expected = [records(topic, broker), records(topic, broker, **selection)]
+        admin.delete_records(exported)
+        whole, part = new_name(), new_name()
+        with pytest.raises(Interrupted):
+            headwater.copy(topic, broker, whole, lake=tmp_path, progress=after(1))
+        assert headwater.copy(topic, broker, whole, lake=tmp_path).earlier_records > 0
+        admin.delete_topics(topic)
+    with pytest.warns(RuntimeWarning, match="does not exist"):
+        headwater.copy(topic, broker, part, lake=tmp_path, **selection)
+    assert [records(whole, broker), records(part, broker)] == expected
+
+
+def test_a_lake_without_original_values_is_refused(broker, tmp_path):
+    topic = fill(broker)
+    headwater.export(topic, broker, tmp_path, progress=False)
+    with pytest.raises(MisuseError, match=r"has no column `__value`.*\n.*--original-values"):
+        headwater.copy(topic, broker, new_name(), lake=tmp_path)
+
+
+def test_a_range_that_a_lake_has_lost_is_refused(broker, tmp_path):
+    topic = fill(broker)
+    headwater.export(topic, broker, tmp_path, value_format="bytes", partition_by="timestamp", progress=False)
+    next(tmp_path.glob("*2024-01-01/*.parquet")).unlink()
+    with pytest.raises(DataLossError, match=r"files of the table .* are missing"):
+        headwater.copy(topic, broker, new_name(), lake=tmp_path)
+    result = headwater.copy(topic, broker, new_name(), lake=tmp_path, start="2024-01-02")
+    assert result.records == count(topic, broker, start="2024-01-02")
+
+
+def test_the_command_names_its_own_options(broker, other):
+    topic = fill(broker)
+    to = create(other, 2)
+    arguments = ["copy", topic, to, "--source", broker.bootstrap_servers, "-b", other.bootstrap_servers]
+    refused = command(*arguments, check=False)
+    assert (refused.returncode, b"`--partitioner murmur2_random`" in refused.stderr) == (2, True)
+    done = command(*arguments, "--partitioner", "murmur2_random", "--filter", "n < 5", "--start", "0")
+    assert (done.stdout, done.stderr.decode().strip()) == (b"", f"`{topic}` to `{to}`: copied 5 records")
