@@ -15,8 +15,8 @@ MODULES = {
     "console_link": "_display.console_link",
     "conversion": "_dataframes.conversion",
     "errors": "errors",
-    "glue": "_clouds.glue",
     "files": "_files.sending",
+    "glue": "_clouds.glue",
     "html": "_display.html",
     "kerberos": "_clouds.kerberos",
     "logins": "_clouds.logins",
@@ -32,6 +32,15 @@ MODULES = {
     "transaction": "_clients.transaction",
     "types": "_clients.types",
     "user_warnings": "_process.user_warnings",
+}
+# The commands that Rust only parses. Each module has a function `main`.
+COMMANDS = {
+    "connect": "connect._cli",
+    "copy": "_copy.cli",
+    "export": "lake._cli",
+    "lake": "lake._table_commands",
+    "produce TOPIC FILE": "_files.cli",
+    "sql": "_duckdb.cli",
 }
 
 

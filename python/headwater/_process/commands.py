@@ -14,6 +14,7 @@ from typing import Any
 
 from headwater._headwater import BackupSnapshot
 from headwater._process.platforms import use_utf8
+from headwater._provided import COMMANDS
 from headwater._terminal import printable
 from headwater.errors import ConfigError, HeadwaterError, MisuseError
 
@@ -30,8 +31,8 @@ _FLAGS = {
 _SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 
-def run(module: str, arguments: str) -> int:
-    """Calls `main` of `module` with the JSON `arguments` that are not null, and returns the exit code."""
+def run(command: str, arguments: str) -> int:
+    """Calls `main` of the command's module with the JSON `arguments` that are not null, and returns the exit code."""
     use_utf8()
     for number in _SIGNALS:
         signal.signal(number, signal.default_int_handler)
@@ -41,7 +42,9 @@ def run(module: str, arguments: str) -> int:
     given = {name: value for name, value in json.loads(arguments).items() if value is not None}
     as_json = given.get("json", False)
     try:
-        return int(importlib.import_module(module).main(**given))
+        return int(
+            importlib.import_module(f"headwater.{COMMANDS[command]}" if command in COMMANDS else command).main(**given)
+        )
     except KeyboardInterrupt:
         return INTERRUPTED
     except (HeadwaterError, OSError, ImportError) as error:

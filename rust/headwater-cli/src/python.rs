@@ -21,23 +21,17 @@ pub enum Outcome {
 /// A parsed command for the Python package.
 #[derive(Debug)]
 pub struct PythonCommand {
-    name: &'static str,
-    /// The module whose `main` runs the command.
-    pub module: &'static str,
+    /// The command as the user types it after `headwater`. The package finds its module by this name.
+    pub name: &'static str,
     /// The keyword arguments of `main`, as JSON.
     pub arguments: String,
 }
 
 impl PythonCommand {
-    /// `name` is the command as the user types it. `arguments` is its clap struct, with the names that Python uses.
-    pub(crate) fn new(
-        name: &'static str,
-        module: &'static str,
-        arguments: &impl Serialize,
-    ) -> Result<Self, Failure> {
+    /// `arguments` is the command's clap struct, with the names that Python uses.
+    pub(crate) fn new(name: &'static str, arguments: &impl Serialize) -> Result<Self, Failure> {
         Ok(Self {
             name,
-            module,
             arguments: serde_json::to_string(arguments).map_err(|error| Failure::usage(error.to_string()))?,
         })
     }
@@ -45,7 +39,7 @@ impl PythonCommand {
     /// Returns the failure of a program that has no Python.
     pub(crate) fn unavailable(&self) -> Failure {
         Failure::new(format!(
-            "`{}` needs the Python package, and this program was built without it",
+            "`headwater {}` needs the Python package, and this program was built without it",
             self.name
         ))
         .hint("use the `headwater` command of the Python wheel, which `pip install .` installs from a clone")

@@ -84,6 +84,6 @@ struct Options {
 
 impl Pipelines {
     pub(crate) fn for_python(&self) -> Result<PythonCommand, Failure> {
-        PythonCommand::new("headwater connect", "headwater.connect._cli", &self.action)
+        PythonCommand::new("connect", &self.action)
     }
 }

@@ -97,6 +97,6 @@ impl CopyRecords {
         if self.source_cluster.is_given() {
             self.source_cluster.client_flags()?;
         }
-        PythonCommand::new("headwater copy", "headwater._copy.cli", self)
+        PythonCommand::new("copy", self)
     }
 }

@@ -138,6 +138,6 @@ pub(crate) struct Export {
 
 impl Export {
     pub(crate) fn for_python(&self) -> Result<PythonCommand, Failure> {
-        PythonCommand::new("headwater export", "headwater.lake._cli", self)
+        PythonCommand::new("export", self)
     }
 }

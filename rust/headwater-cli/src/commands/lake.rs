@@ -106,6 +106,6 @@ fn time_ms(text: &str) -> Result<i64, &'static str> {
 
 impl Lake {
     pub(crate) fn for_python(&self) -> Result<PythonCommand, Failure> {
-        PythonCommand::new("headwater lake", "headwater.lake._table_commands", &self.action)
+        PythonCommand::new("lake", &self.action)
     }
 }

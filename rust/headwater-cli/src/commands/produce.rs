@@ -178,7 +178,7 @@ impl Produce {
         arguments["quiet"] = self.quiet.into();
         arguments["settings"] = settings;
         arguments["connection"] = serde_json::json!(self.client);
-        PythonCommand::new("headwater produce TOPIC FILE", "headwater._files.cli", &arguments)
+        PythonCommand::new("produce TOPIC FILE", &arguments)
     }
 
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {

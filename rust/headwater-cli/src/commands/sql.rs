@@ -65,6 +65,6 @@ pub(crate) struct Sql {
 
 impl Sql {
     pub(crate) fn for_python(&self) -> Result<PythonCommand, Failure> {
-        PythonCommand::new("headwater sql", "headwater._duckdb.cli", self)
+        PythonCommand::new("sql", self)
     }
 }
