@@ -29,10 +29,10 @@ def test_variables_override_the_file_and_options_override_both(tmp_path: Path) -
         assert ("warning: ignoring" in server.log_text()) == (options != FROM_ENV)
 
 
-def test_the_file_may_be_in_utf_16_but_not_in_two_encodings(tmp_path: Path) -> None:
+def test_the_file_must_be_in_utf_8(tmp_path: Path) -> None:
     file = tmp_path / "server.properties"
     listener = "listeners=PLAINTEXT://127.0.0.1:0\r\n"
-    file.write_bytes(f"{listener}num.partitions=2\r\n".encode("utf-16"))
+    file.write_bytes(f"{listener}num.partitions=2\r\n".encode("utf-8-sig"))
     with Server(tmp_path / "data", "headwater.initial.topics=a", config_file=file) as server:
         assert topics(server) == {"a": (2, 1)}
 

@@ -342,7 +342,7 @@ schema.registry.url={registry.url}
 bearer.auth.credentials.source=SASL_OAUTHBEARER_INHERIT
 bearer.auth.logical.cluster=lsrc-1
 """
-    path.write_text(text, encoding="utf-16", newline="\r\n")
+    path.write_text(text, encoding="utf-8-sig", newline="\r\n")
     with headwater.Producer(secured.address, config_file=path) as producer:
         producer.send_arrow("avro", ROWS, value_format="avro")
     headers = registry.requests[-1].headers

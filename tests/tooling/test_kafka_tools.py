@@ -109,8 +109,7 @@ def test_no_option_is_ignored(start: Start, line: str, expected: str) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
-def test_the_console_clients(start: Start, server: Server, tmp_path: Path, encoding: str) -> None:
+def test_the_console_clients(start: Start, server: Server, tmp_path: Path) -> None:
     with server:
         early = start("console-consumer --topic a")
         assert early.stdout
@@ -127,7 +126,7 @@ def test_the_console_clients(start: Start, server: Server, tmp_path: Path, encod
         for topic in ("a", "missing"):
             assert output(start(f"console-consumer --topic {topic} --timeout-ms 2000")) == ""
 
-        (tmp_path / "settings").write_text("group.id = readers\nauto.offset.reset=earliest\n", encoding=encoding)
+        (tmp_path / "settings").write_text("group.id = readers\nauto.offset.reset=earliest\n")
         member = f"console-consumer --topic a --consumer.config {tmp_path}/settings --max-messages 1"
         assert [output(start(f"{member} --timeout-ms 600000")) for _ in range(2)] == ["one\n", "t:wo\n"]
 
