@@ -45,7 +45,8 @@ from headwater.lake._formats.delta_actions import (
     unpacked_record,
 )
 from headwater.lake._formats.delta_log import LOG, LOG_FILE, entry_path, expired_files, since_checkpoint
-from headwater.lake._formats.layout import HAS_DELETES, PartitionField, SharedPartitioner, SharedTable
+from headwater.lake._formats.layout import HAS_DELETES, PartitionField, SharedTable
+from headwater.lake._formats.partitioner import SharedPartitioner
 from headwater.lake._messages import log
 from headwater.lake._state.partitioning import value_text
 from headwater.lake._state.state import State

@@ -13,14 +13,13 @@ which stops streams: the column has a new id, so they would read null.
 
 from __future__ import annotations
 
-import json
 import shutil
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
-from itertools import chain, count
+from itertools import chain
 from pathlib import Path
 from typing import IO, Any, cast
 
@@ -29,19 +28,25 @@ from pyiceberg import exceptions, manifest, partitioning, transforms
 from pyiceberg.catalog import Catalog
 from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.io import FileIO
-from pyiceberg.schema import Schema, assign_fresh_schema_ids
+from pyiceberg.schema import assign_fresh_schema_ids
 from pyiceberg.serializers import FromInputFile
 from pyiceberg.table import Table as PyIcebergTable
 from pyiceberg.table import update
 from pyiceberg.table.metadata import TableMetadata
 from pyiceberg.table.snapshots import Operation, ancestors_of
-from pyiceberg.table.sorting import SortOrder
 from pyiceberg.utils.concurrent import ExecutorFactory
 
 from headwater._headwater import TableColumns
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.iceberg_catalogs import catalog_errors, create_table, open_catalog
+from headwater.lake._formats.iceberg_columns import (
+    change_columns,
+    column_errors,
+    partition_fields,
+    specs_without_source,
+    with_ids,
+)
 from headwater.lake._formats.iceberg_directory import DirectoryCatalog
 from headwater.lake._formats.iceberg_snapshots import (
     POSITION_PROPERTY,
@@ -54,15 +59,12 @@ from headwater.lake._formats.iceberg_snapshots import (
 )
 from headwater.lake._formats.layout import (
     HAS_DELETES,
-    JsonType,
-    PartitionField,
-    SharedPartitioner,
     SharedTable,
     with_distinct_paths,
 )
+from headwater.lake._formats.partitioner import SharedPartitioner
 from headwater.lake._messages import warn
 from headwater.lake._state.document import Document, to_text
-from headwater.lake._state.partitioning import UNITS
 from headwater.lake._state.state import Position, State
 from headwater.lake._stores.file_names import is_own_data_path, new_data_path
 from headwater.lake._stores.store import StorageOptions, Store
@@ -80,7 +82,6 @@ from headwater.lake._tables.table import (
 FORMAT_VERSION_MAX = 2
 # Credentials from a REST catalog expire, often without a stated time. Older ones are renewed before each file.
 CREDENTIALS_SECONDS = 5.0
-TRANSFORM_KINDS: dict[str, Any] = {kind: kind for kind in ("identity", *UNITS)}
 # Iceberg numbers the fields of a partitioning from here.
 FIRST_PARTITION_ID = 1000
 
@@ -136,7 +137,7 @@ class IcebergTable(SharedTable):
             return
         with self.errors():
             state, is_planned = self._read_state(table)
-            fields = _partition_fields(table.spec(), table.schema())
+            fields = partition_fields(table.spec(), table.schema())
             self._set_definition(table.schema().as_arrow(), fields, state, is_planned=is_planned)
 
     def _read_state(self, table: PyIcebergTable) -> tuple[State | None, bool]:
@@ -195,7 +196,7 @@ class IcebergTable(SharedTable):
                 tasks = table.scan().plan_files() if len(found) > len(self.listed_files) else ()
                 with_deletes = [task.file.file_path for task in tasks if task.delete_files]
         self._unreadable = dict.fromkeys(with_deletes, HAS_DELETES)
-        fields = {id: _partition_fields(spec, table.schema()) for id, spec in table.specs().items()}
+        fields = {id: partition_fields(spec, table.schema()) for id, spec in table.specs().items()}
         folders = {id: self.folder_finder(self.state, each) for id, each in fields.items()}
         files = []
         for path, file in self.listed_files.items():
@@ -220,7 +221,7 @@ class IcebergTable(SharedTable):
 
     def why_not_replaceable(self, file: DataFile) -> str | None:
         assert self._table is not None
-        if self.listed_files[file.path].spec_id in _specs_without_source(self._table):
+        if self.listed_files[file.path].spec_id in specs_without_source(self._table):
             return "it is partitioned by a column that was dropped, so another program must rewrite it first"
         return super().why_not_replaceable(file)
 
@@ -249,7 +250,7 @@ class IcebergTable(SharedTable):
             raise self.unsupported(f"pyiceberg cannot compute its partition field `{unknown[0].name}`")
         # This is the default of Iceberg's other libraries. It is not stored.
         properties = {"commit.manifest-merge.enabled": "true"} | table.properties
-        orphaned_specs = _specs_without_source(table)
+        orphaned_specs = specs_without_source(table)
         snapshot = table.current_snapshot()
         if orphaned_specs and snapshot:
             with self.errors():
@@ -259,7 +260,7 @@ class IcebergTable(SharedTable):
         return _IcebergTransaction(self, table, state, deletes_replaced=deletes_replaced)
 
     def _create(self, state: State, *, deletes_replaced: bool) -> PyIcebergTable:
-        with _column_errors():
+        with column_errors():
             schema = assign_fresh_schema_ids(Catalog._convert_schema_if_needed(table_schema(state)))
         identity: Any = transforms.IdentityTransform()
         fields = [
@@ -305,56 +306,20 @@ class _IcebergTransaction(Transaction):
         self._layout = table.layout(state)
 
         # A retyped column gets a new id. Readers then fail if an earlier partitioning has the old one as its source.
-        earlier = [_partition_fields(spec, loaded.schema()) for spec in loaded.specs().values()]
+        earlier = [partition_fields(spec, loaded.schema()) for spec in loaded.specs().values()]
         table.check_not_retyped(self._layout, [each.source for each in chain.from_iterable(earlier) if each.source])
-        with _column_errors():
-            self._change_columns(loaded.metadata)
+        with column_errors():
+            change_columns(self._transaction, loaded.metadata, self._layout)
             if self._layout.new_partitioning:
                 with self._transaction.update_spec() as spec:
                     for name in self._layout.new_partitioning:
                         spec.add_identity(name)
             metadata = self._transaction.table_metadata
-        self.partitioner = SharedPartitioner(table, state, _partition_fields(metadata.spec(), metadata.schema()))
+        self.partitioner = SharedPartitioner(table, state, partition_fields(metadata.spec(), metadata.schema()))
         # From a struct instead of a list, pyarrow 18 would drop the ids inside maps.
-        fields = list(_with_ids(pa.struct(self._layout.columns), metadata.schema().as_struct()))
+        fields = list(with_ids(pa.struct(self._layout.columns), metadata.schema().as_struct()))
         self.columns = TableColumns(pa.schema(fields))
         self.file_columns = self.columns
-
-    def _change_columns(self, metadata: TableMetadata) -> None:
-        layout = self._layout
-        ids = count(metadata.last_column_id + 1)
-        stored = json.loads(metadata.schema().model_dump_json())
-        changed = layout.merged(stored, json.loads(Catalog._convert_schema_if_needed(layout.columns).model_dump_json()))
-        if changed == stored:
-            return
-        # Iceberg cannot change `long` to `double`, so the rewritten files get a new column with the old name.
-        new_ids: dict[int, int] = {}
-        fields = [
-            _with_new_ids(each, ids, new_ids, is_new=each["name"] in layout.retyped) for each in changed["fields"]
-        ]
-        keys = [new_ids.get(id, id) for id in metadata.schema().identifier_field_ids]
-        schema_id = max(each.schema_id for each in metadata.schemas) + 1
-        schema = Schema.model_validate({"fields": fields, "schema-id": schema_id, "identifier-field-ids": keys})
-        same = next((each.schema_id for each in metadata.schemas if each == schema), None)
-        updates: list[Any] = [update.AddSchemaUpdate(schema=schema)] if same is None else []
-        updates.append(update.SetCurrentSchemaUpdate.model_validate({"schema-id": -1 if same is None else same}))
-        order = metadata.sort_order_by_id(metadata.default_sort_order_id)
-        known = schema.field_ids
-        if order and any(each.source_id not in known for each in order.fields):
-            moved = [
-                each.model_copy(update={"source_id": new_ids.get(each.source_id, each.source_id)})
-                for each in order.fields
-            ]
-            kept = [each for each in moved if each.source_id in known]
-            order_id = max(each.order_id for each in metadata.sort_orders) + 1 if kept else 0
-            order = SortOrder(*kept, order_id=order_id)
-            updates.append(update.AddSortOrderUpdate.model_validate({"sort-order": order}))
-            updates.append(update.SetDefaultSortOrderUpdate.model_validate({"sort-order-id": -1}))
-        requirements = (
-            update.AssertCurrentSchemaId.model_validate({"current-schema-id": metadata.current_schema_id}),
-            update.AssertLastAssignedFieldId.model_validate({"last-assigned-field-id": metadata.last_column_id}),
-        )
-        self._transaction._apply(tuple(updates), requirements)
 
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
         rewritten = [file for file in files if file.replaces]
@@ -470,72 +435,3 @@ class _IcebergTransaction(Transaction):
         with file.local.open("rb") as source, self._table.io().new_output(location).create(overwrite=True) as target:
             shutil.copyfileobj(source, target)
         return manifest_entry(file, location, self._layout.columns, metadata)
-
-
-@contextmanager
-def _column_errors() -> Iterator[None]:
-    try:
-        yield
-    except (ValueError, exceptions.ValidationError) as error:
-        hint = "choose others with `value_schema`"
-        raise MisuseError(
-            f"Iceberg rejects the columns: {error}", hint=hint, arguments={"value_schema": None}
-        ) from None
-
-
-def _with_new_ids(field: JsonType, ids: Iterator[int], new_ids: dict[int, int], *, is_new: bool) -> JsonType:
-    """Gives an id to the parts of a field that have none, or to all if it `is_new`. Adds the changes to `new_ids`."""
-    if isinstance(field, list):
-        return [_with_new_ids(each, ids, new_ids, is_new=is_new) for each in field]
-    if not isinstance(field, dict):
-        return field
-    numbered = {}
-    for key, value in field.items():
-        if key in ("id", "element-id", "key-id", "value-id") and (is_new or value < 0):
-            new_ids[value] = next(ids)
-            numbered[key] = new_ids[value]
-        else:
-            numbered[key] = _with_new_ids(value, ids, new_ids, is_new=is_new)
-    return numbered
-
-
-def _partition_fields(spec: partitioning.PartitionSpec, schema: Schema) -> list[PartitionField]:
-    def path(fields: Any, id: int) -> tuple[str, ...]:
-        for each in fields:
-            inner = path(getattr(each.field_type, "fields", ()), id)
-            if inner or each.field_id == id:
-                return (each.name, *inner)
-        return ()
-
-    def converted(by: partitioning.PartitionField) -> PartitionField:
-        source = path(schema.fields, by.source_id)
-        is_computed = source and not isinstance(by.transform, transforms.UnknownTransform | transforms.VoidTransform)
-        transform = by.transform.transform(schema.find_type(by.source_id)) if is_computed else lambda _: None
-        return PartitionField(source, TRANSFORM_KINDS.get(str(by.transform), "other"), transform)
-
-    return list(map(converted, spec.fields))
-
-
-def _specs_without_source(table: PyIcebergTable) -> set[int]:
-    """Returns the partitionings by a column that was dropped. pyiceberg cannot write their manifests again."""
-    known = table.schema().field_ids
-    found = set()
-    for id, spec in table.specs().items():
-        if any(each.source_id not in known for each in spec.fields):
-            found.add(id)
-    return found
-
-
-def _with_ids(type: pa.DataType, iceberg: Any) -> pa.DataType:
-    """Adds the ids by which Iceberg's readers find the fields in a file."""
-
-    def marked(field: pa.Field, known: Any) -> pa.Field:
-        field = field.with_type(_with_ids(field.type, known.field_type))
-        return field.with_metadata({"PARQUET:field_id": str(known.field_id)})
-
-    if pa.types.is_struct(type):
-        known = {field.name: field for field in iceberg.fields}
-        return pa.struct(marked(field, known[field.name]) for field in type)
-    if pa.types.is_map(type):
-        return pa.map_(marked(type.key_field, iceberg.key_field), marked(type.item_field, iceberg.value_field))
-    return pa.list_(marked(type.value_field, iceberg.element_field)) if pa.types.is_list(type) else type

@@ -16,21 +16,17 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from typing import Any, Literal, NamedTuple, cast
-from uuid import uuid4
 
 import pyarrow as pa
-import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from headwater._headwater import TableColumns, TableRows
+from headwater._headwater import TableColumns
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._formats.nested_types import (
     FieldPath,
     as_struct,
-    child_values,
     children_of,
     declared_type,
-    has_required,
     leaves,
     may_hold,
     nested_kind,
@@ -39,11 +35,11 @@ from headwater.lake._formats.nested_types import (
     with_children,
     with_stored_spelling,
 )
-from headwater.lake._messages import listed, warn
+from headwater.lake._messages import listed
 from headwater.lake._state.partitioning import UNITS, Folder, FolderValue, Level, Unit
 from headwater.lake._state.state import Schema, State
 from headwater.lake._tables.arrow import table_schema
-from headwater.lake._tables.table import DataFile, Partition, Partitioner, Place, Table
+from headwater.lake._tables.table import DataFile, Partition, Table
 
 # A type as both formats write it in JSON.
 JsonType = Any
@@ -335,81 +331,6 @@ class SharedTable(Table):
             if not all(chunk.is_stats_set and chunk.statistics.null_count == chunk.num_values for chunk in chunks):
                 found.append(".".join(in_table or path))
         return listed(found) or None
-
-
-class SharedPartitioner(Partitioner):
-    """Divides rows by the fields of a table. A key is the number of a field's value, which can have any type."""
-
-    def __init__(self, table: SharedTable, state: State, fields: Sequence[PartitionField]) -> None:
-        # The key columns get random names, which cannot collide with the fields of a record.
-        super().__init__([uuid4().hex for _ in fields])
-        self._table_name = table.name
-        self._fields = fields
-        self._required = [each for each in table.stored_columns if has_required(each)]
-        self._folder_of = table.folder_finder(state, fields)
-        # For each field, its values by their numbers, and the reverse.
-        self._values: list[list[Any]] = [[] for _ in fields]
-        self._numbers: list[dict[Any, int]] = [{} for _ in fields]
-
-    def prepared(self, rows: TableRows) -> TableRows:
-        if not (self._fields or self._required):
-            return rows
-        batch = pa.record_batch(rows)
-        if self._required:
-            self._check_required((), batch.to_struct_array(), pa.struct(self._required))
-        for at, by in enumerate(self._fields):
-            encoded = pc.dictionary_encode(self._source_values(batch, by), null_encoding="encode")
-            values = [None if each is None else by.transform(each) for each in encoded.dictionary.to_pylist()]
-            numbers = pa.array([self._number(at, value) for value in values], pa.int64())
-            batch = batch.append_column(self.key_columns[at], numbers.take(encoded.indices))
-        return TableRows(batch)
-
-    def place(self, keys: Sequence[FolderValue]) -> Place:
-        partition = tuple(values[cast("int", key)] for values, key in zip(self._values, keys, strict=True))
-        return Place(self._folder_of(partition), partition)
-
-    def _number(self, at: int, value: Any) -> int:
-        number = self._numbers[at].setdefault(value, len(self._values[at]))
-        if number == len(self._values[at]):
-            self._values[at].append(value)
-        return number
-
-    def _source_values(self, rows: pa.RecordBatch, by: PartitionField) -> pa.Array:
-        """Returns what `by.transform` takes for each row."""
-        if not by.source or by.source[0] not in rows.column_names:
-            if by.source:
-                warn(
-                    f"the table `{self._table_name}` is partitioned by `{by.source[0]}`, which is null in the new rows",
-                    hint="`partition_by` fills such a column of dates in an empty table",
-                    arguments={"partition_by": None},
-                )
-            return pa.nulls(len(rows), pa.int64())
-        column = rows[by.source[0]]
-        for name in by.source[1:]:
-            column = child_values(column, name)
-        if pa.types.is_timestamp(column.type):
-            column = column.view(pa.timestamp("us"))
-            # Round down to hours, which these transforms allow, because Python transforms each distinct value.
-            if by.kind in UNITS:
-                column = pc.floor_temporal(column, unit="hour")
-        if pa.types.is_temporal(column.type) or pa.types.is_null(column.type):
-            return column.cast(pa.int32() if column.type == pa.date32() else pa.int64())
-        return column
-
-    def _check_required(self, path: FieldPath, values: pa.Array, stored: pa.DataType) -> None:
-        values = values.drop_null()
-        if not len(values):
-            return
-        for name, each in children_of(stored).items():
-            child = child_values(values, name)
-            if child.null_count and not each.nullable:
-                column = ".".join((*path, name))
-                raise MisuseError(
-                    f"the table `{self._table_name}` requires a value in `{column}`, but a record has none",
-                    hint="allow nulls in this column, with `ALTER TABLE … ALTER COLUMN … DROP NOT NULL`",
-                )
-            if has_required(each):
-                self._check_required((*path, name), child, each.type)
 
 
 def _start_of(unit: str, count: int) -> datetime | None:

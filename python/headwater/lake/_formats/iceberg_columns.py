@@ -1,0 +1,127 @@
+"""Translates between the columns and the partitioning of an export and those of Iceberg, which have ids."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import count
+from typing import Any
+
+import pyarrow as pa
+from pyiceberg import exceptions, partitioning, transforms
+from pyiceberg.catalog import Catalog
+from pyiceberg.schema import Schema
+from pyiceberg.table import Table as PyIcebergTable
+from pyiceberg.table import Transaction, update
+from pyiceberg.table.metadata import TableMetadata
+from pyiceberg.table.sorting import SortOrder
+
+from headwater.errors import MisuseError
+from headwater.lake._formats.layout import JsonType, Layout, PartitionField
+from headwater.lake._state.partitioning import UNITS
+
+TRANSFORM_KINDS: dict[str, Any] = {kind: kind for kind in ("identity", *UNITS)}
+
+
+def change_columns(transaction: Transaction, metadata: TableMetadata, layout: Layout) -> None:
+    """Adds the changes that give a table the columns of a layout."""
+    ids = count(metadata.last_column_id + 1)
+    stored = json.loads(metadata.schema().model_dump_json())
+    changed = layout.merged(stored, json.loads(Catalog._convert_schema_if_needed(layout.columns).model_dump_json()))
+    if changed == stored:
+        return
+    # Iceberg cannot change `long` to `double`, so the rewritten files get a new column with the old name.
+    new_ids: dict[int, int] = {}
+    fields = [_with_new_ids(each, ids, new_ids, is_new=each["name"] in layout.retyped) for each in changed["fields"]]
+    keys = [new_ids.get(id, id) for id in metadata.schema().identifier_field_ids]
+    schema_id = max(each.schema_id for each in metadata.schemas) + 1
+    schema = Schema.model_validate({"fields": fields, "schema-id": schema_id, "identifier-field-ids": keys})
+    same = next((each.schema_id for each in metadata.schemas if each == schema), None)
+    updates: list[Any] = [update.AddSchemaUpdate(schema=schema)] if same is None else []
+    updates.append(update.SetCurrentSchemaUpdate.model_validate({"schema-id": -1 if same is None else same}))
+    order = metadata.sort_order_by_id(metadata.default_sort_order_id)
+    known = schema.field_ids
+    if order and any(each.source_id not in known for each in order.fields):
+        moved = [
+            each.model_copy(update={"source_id": new_ids.get(each.source_id, each.source_id)}) for each in order.fields
+        ]
+        kept = [each for each in moved if each.source_id in known]
+        order_id = max(each.order_id for each in metadata.sort_orders) + 1 if kept else 0
+        order = SortOrder(*kept, order_id=order_id)
+        updates.append(update.AddSortOrderUpdate.model_validate({"sort-order": order}))
+        updates.append(update.SetDefaultSortOrderUpdate.model_validate({"sort-order-id": -1}))
+    requirements = (
+        update.AssertCurrentSchemaId.model_validate({"current-schema-id": metadata.current_schema_id}),
+        update.AssertLastAssignedFieldId.model_validate({"last-assigned-field-id": metadata.last_column_id}),
+    )
+    transaction._apply(tuple(updates), requirements)
+
+
+@contextmanager
+def column_errors() -> Iterator[None]:
+    try:
+        yield
+    except (ValueError, exceptions.ValidationError) as error:
+        hint = "choose others with `value_schema`"
+        raise MisuseError(
+            f"Iceberg rejects the columns: {error}", hint=hint, arguments={"value_schema": None}
+        ) from None
+
+
+def _with_new_ids(field: JsonType, ids: Iterator[int], new_ids: dict[int, int], *, is_new: bool) -> JsonType:
+    """Gives an id to the parts of a field that have none, or to all if it `is_new`. Adds the changes to `new_ids`."""
+    if isinstance(field, list):
+        return [_with_new_ids(each, ids, new_ids, is_new=is_new) for each in field]
+    if not isinstance(field, dict):
+        return field
+    numbered = {}
+    for key, value in field.items():
+        if key in ("id", "element-id", "key-id", "value-id") and (is_new or value < 0):
+            new_ids[value] = next(ids)
+            numbered[key] = new_ids[value]
+        else:
+            numbered[key] = _with_new_ids(value, ids, new_ids, is_new=is_new)
+    return numbered
+
+
+def partition_fields(spec: partitioning.PartitionSpec, schema: Schema) -> list[PartitionField]:
+    def path(fields: Any, id: int) -> tuple[str, ...]:
+        for each in fields:
+            inner = path(getattr(each.field_type, "fields", ()), id)
+            if inner or each.field_id == id:
+                return (each.name, *inner)
+        return ()
+
+    def converted(by: partitioning.PartitionField) -> PartitionField:
+        source = path(schema.fields, by.source_id)
+        is_computed = source and not isinstance(by.transform, transforms.UnknownTransform | transforms.VoidTransform)
+        transform = by.transform.transform(schema.find_type(by.source_id)) if is_computed else lambda _: None
+        return PartitionField(source, TRANSFORM_KINDS.get(str(by.transform), "other"), transform)
+
+    return list(map(converted, spec.fields))
+
+
+def specs_without_source(table: PyIcebergTable) -> set[int]:
+    """Returns the partitionings by a column that was dropped. pyiceberg cannot write their manifests again."""
+    known = table.schema().field_ids
+    found = set()
+    for id, spec in table.specs().items():
+        if any(each.source_id not in known for each in spec.fields):
+            found.add(id)
+    return found
+
+
+def with_ids(type: pa.DataType, iceberg: Any) -> pa.DataType:
+    """Adds the ids by which Iceberg's readers find the fields in a file."""
+
+    def marked(field: pa.Field, known: Any) -> pa.Field:
+        field = field.with_type(with_ids(field.type, known.field_type))
+        return field.with_metadata({"PARQUET:field_id": str(known.field_id)})
+
+    if pa.types.is_struct(type):
+        known = {field.name: field for field in iceberg.fields}
+        return pa.struct(marked(field, known[field.name]) for field in type)
+    if pa.types.is_map(type):
+        return pa.map_(marked(type.key_field, iceberg.key_field), marked(type.item_field, iceberg.value_field))
+    return pa.list_(marked(type.value_field, iceberg.element_field)) if pa.types.is_list(type) else type
