@@ -1,4 +1,4 @@
-"""`headwater.replay`: sends the rows of a table at a given pace, in the background."""
+"""`headwater.replay`: sends the rows of a table or of files at a given pace, in the background."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ import operator
 import sys
 import threading
 import time as clock
+from array import array
 from bisect import bisect_right
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack, suppress
 from datetime import UTC, date, datetime, timedelta
 from functools import partial
 from itertools import accumulate
@@ -21,6 +22,9 @@ from headwater._clients import at_exit
 from headwater._clients.types import ClusterLike
 from headwater._dataframes import conversion
 from headwater._display import html, notebook, status_line
+from headwater._files.opening import is_paths
+from headwater._files.paced import PacedFiles
+from headwater._files.sending import COLUMNS, reader_for
 from headwater._headwater import Producer, report_loss
 from headwater._live.view import STOP_SECONDS, TIMEOUT_MS, BackgroundThread, CellDisplay, Picture
 from headwater._process.extras import require
@@ -54,9 +58,10 @@ def replay(
     timestamp: str | None = None,
     value_format: Literal["json", "avro"] | None = None,
     schema_registry: str | Mapping[str, Any] | None = None,
+    file_options: Mapping[str, Any] | None = None,
     config: Mapping[str, Any] | None = None,
 ) -> Replay:
-    """Sends the rows of a table in their order and at a given pace, in the background. Returns after the first one.
+    """Sends the rows of a table or a file in order and at a given pace, in the background. Returns after the first.
 
     >>> frame = headwater.scan("orders", broker).to_polars()
     >>> headwater.replay(frame, broker, "live", rate=50, key="shop").wait()
@@ -69,15 +74,17 @@ def replay(
     you have not called `stop`, it exits with status 1.
 
     Args:
-        data: a DataFrame of pandas or Polars, an Arrow table, or anything else that `Producer.send_arrow` takes.
+        data: a DataFrame of pandas or Polars, an Arrow table, or anything else that `Producer.send_arrow` takes. Or
+            files, as in `Producer.send_file`: all their rows are checked first, and then read again as they are due.
         cluster: a `Broker`, or the address of any Kafka-compatible cluster.
         topic: the topic that gets the rows.
         rate: rows per second; default: 10, unless you give `time`.
         time: a column with timestamps, dates, durations or ISO 8601 text. The rows are as far apart as their times.
             A row whose time is null, or earlier than one before it, follows at once, as a late event does.
         speed: how many times faster than `time` says; 3600 sends an hour each second. Default: 1.
-        key, value, headers, partition, value_format, schema_registry: as in `Producer.send_arrow`.
+        key, value, headers, partition, value_format, schema_registry: as in `Producer.send_arrow`. Files only take `key`.
         timestamp: the column with the timestamps of the records; default: `__timestamp`, or else the current time.
+        file_options: the other arguments of `Producer.send_file`, such as `{"encoding": "cp1252"}`.
         config: settings of the `Producer`.
 
     Raises:
@@ -94,17 +101,28 @@ def replay(
         raise MisuseError("`speed` needs the column `time`", hint="`rate` sets the rows per second")
     if not isinstance(time, str | None):
         raise MisuseError(f"`time` expects the name of a column, got {type(time).__name__}")
-    table = _table(data)
-    due: Callable[[int], float]
-    if time is None:
-        step_seconds = 1 / _positive("rate", DEFAULT_RATE if rate is None else rate)
-        due = partial(operator.mul, step_seconds)
-    else:
-        schedule = _schedule(table, time, _positive("speed", 1 if speed is None else speed))
-        due = schedule.__getitem__
-    columns = {"key": key, "value": value, "headers": headers, "partition": partition, "timestamp": timestamp}
-    options = {**columns, "value_format": value_format, "schema_registry": schema_registry}
-    return Replay(topic, Producer(cluster, config=config), table, due, options)._start(cluster)
+    step_seconds = 1 / _positive("rate", DEFAULT_RATE if rate is None else rate)
+    speed = _positive("speed", 1 if speed is None else speed)
+    options: dict[str, Any] = {"value": value, "headers": headers, "partition": partition}
+    options |= {"value_format": value_format, "schema_registry": schema_registry}
+    with ExitStack() as on_error:
+        producer = on_error.enter_context(Producer(cluster, config=config))
+        if is_paths(data):
+            if given := [name for name, each in options.items() if each is not None]:
+                raise MisuseError(f"files do not take `{given[0]}`", hint="read the file as a DataFrame first")
+            reader = reader_for(producer, data, **{"key": key, "timestamp": timestamp, **(file_options or {})})
+            table = PacedFiles(reader, time)
+            options = COLUMNS
+        elif file_options:
+            raise MisuseError(f"`file_options` is for files, but `data` is a {type(data).__name__}")
+        else:
+            table = _table(data)
+            options |= {"key": key, "timestamp": timestamp}
+        due: Callable[[int], float] = partial(operator.mul, step_seconds)
+        if time is not None:
+            due = _schedule(_times(table, time), time, speed).__getitem__
+        on_error.pop_all()
+    return Replay(topic, producer, table, due, options)._start(cluster)
 
 
 class Replay:
@@ -198,7 +216,7 @@ class Replay:
             self.refresh()
             self._display.open(self.stop)
         except BaseException:
-            self._close_producer()
+            self._close()
             raise
         if notebook.shell() is None and notebook.marimo() is None and not hasattr(sys, "ps1"):
             at_exit.senders[self] = partial(self._finish_at_exit, cluster)
@@ -220,7 +238,7 @@ class Replay:
 
     def _finish(self) -> None:
         self._show_progress(is_last=True)
-        self._close_producer()
+        self._close()
         if not self._error:
             at_exit.senders.pop(self, None)
 
@@ -250,8 +268,9 @@ class Replay:
         end = min(self.total, self.sent + STEP_ROWS_MAX)
         count = bisect_right(range(self.sent, end), elapsed, key=self._due)
         if count:
-            self._send(self._table.slice(self.sent, count))
-            self._sent_rows += count
+            rows = self._table.slice(self.sent, count)
+            self._send(rows)
+            self._sent_rows += len(rows)
         # Connecting and creating the topic do not count, so that the replay does not begin with a burst.
         self._began = min(self._began, clock.monotonic())
 
@@ -304,7 +323,9 @@ class Replay:
         bar = html.labelled_progress(f"Replay to {self._topic}", sent, self.total, remaining)
         return Picture(bar, f"Replay to {self._topic}: {self._progress()}")
 
-    def _close_producer(self) -> None:
+    def _close(self) -> None:
+        if isinstance(self._table, PacedFiles):
+            self._table.close()
         # Only rows that do not count as sent can be left.
         with suppress(HeadwaterError):
             self._producer.close(0)
@@ -359,21 +380,27 @@ def _table(data: Any) -> Any:
     return require("pyarrow", "arrow").table(table)
 
 
-def _schedule(table: Any, column: str, speed: float) -> list[float]:
-    """Returns after how many seconds each row is due."""
+def _times(table: Any, column: str) -> Sequence[float]:
+    """Returns the time of each row in seconds, or -inf for null."""
+    if isinstance(table, PacedFiles):
+        return table.seconds
     names = getattr(table, "column_names", None) or table.columns
     if column not in names:
         raise MisuseError(f"`time` names the unknown column {column!r}", hint=f"the columns are: {', '.join(names)}")
     values = table[column].to_pylist() if hasattr(table, "column_names") else table[column].to_list()
-    times = [-math.inf if value is None else _seconds(value, column) for value in values]
-    latest = list(accumulate(times, max))
+    return [-math.inf if value is None else _seconds(value, column) for value in values]
+
+
+def _schedule(times: Sequence[float], column: str, speed: float) -> Sequence[float]:
+    """Returns after how many seconds each row is due."""
+    latest = array("d", accumulate(times, max))
     first = next((each for each in times if each > -math.inf), 0.0)
     late = sum(-math.inf < time < latest_time for time, latest_time in zip(times, latest, strict=True))
     if late > len(times) / 2:
         notebook.note(
             f"{late:,} rows have an earlier `{column}` than a row before them, and follow it at once; sort by it"
         )
-    return [max(each - first, 0) / speed for each in latest]
+    return array("d", (max(each - first, 0) / speed for each in latest))
 
 
 def _seconds(value: Any, column: str) -> float:

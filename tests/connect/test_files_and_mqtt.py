@@ -1,10 +1,12 @@
 """The connectors for directories, log files, lake tables and a real Mosquitto."""
 
+import gzip
 import os
 import shutil
 import subprocess
 import sys
 import threading
+import zlib
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from datetime import date
@@ -28,7 +30,7 @@ def append(path, text):
 
 
 def test_each_row_of_each_format_arrives_once(pipeline, tmp_path, monkeypatch):
-    monkeypatch.setattr(_files, "BATCH_RECORDS_MAX", 2)
+    monkeypatch.setattr(_files, "ROWS_MAX", 2)
     (tmp_path / "a.csv").write_text('\ufeffn,zip\r\n1,007\r\nx,1\r\n2,"a\nb"\r\n3\r\n', "utf-8", newline="")
     (tmp_path / "b.jsonl").write_text('{"n":3}\n\n{broken\n' + "1" * 500 + '\n{"n":4}')
     (tmp_path / ".unfinished.jsonl").write_text('{"n":0}')
@@ -49,14 +51,48 @@ def test_each_row_of_each_format_arrives_once(pipeline, tmp_path, monkeypatch):
     assert pipeline.values()[5:] == [{"n": 6}, {"n": 7}]
 
 
-def test_other_csv_files_of_excel_are_explained(pipeline, tmp_path):
+def test_files_are_read_as_by_send_file(pipeline, tmp_path):
+    # An old file is read at once.
+    source = FileSource(path=tmp_path, topic=pipeline.name, key=["city"], timestamp="day", stable_for="1d")
+    text = "city;degrees;day\nKöln;3,5;02.01.2012\n"
+    (tmp_path / "a.csv.gz").write_bytes(gzip.compress(text.encode()))
+    (tmp_path / "b.csv").write_text(text, "cp1252")
+    for path in tmp_path.iterdir():
+        os.utime(path, (0, 0))
+    with pytest.raises(PipelineError, match=r"(?s)cannot read `b\.csv`.*CSV UTF-8"):
+        pipeline.run(source)
+    assert pipeline.run(replace(source, encoding="cp1252")).records == 1
+    assert pipeline.values() == [{"city": "Köln", "degrees": 3.5, "day": "2012-01-02"}] * 2
+    record = pipeline.records()[1]
+    assert (record.key.decode(), record.timestamp) == ('{"city":"Köln"}', 1325462400000)
+    assert record.headers == [("file", b"b.csv")]
+
+
+def test_small_files_share_a_transaction_that_a_bad_row_does_not_undo(pipeline, tmp_path):
+    for number in range(20):
+        (tmp_path / f"{number:02}.csv").write_text(f"n,m\n{number},0\n" + "1\n" * (number == 19))
     source = FileSource(path=tmp_path, topic=pipeline.name, stable_for=0)
-    for text, hint in [("city\nKöln\n", "CSV UTF-8"), ('"city";"degrees"\n', "`delimiter`")]:
-        (tmp_path / "a.csv").write_text(text, "cp1252")
-        with pytest.raises(PipelineError, match=hint):
-            pipeline.run(source)
-    (tmp_path / "a.csv").write_text("city;degrees\nOslo;3\n")
-    assert "'city;degrees' as a single column" in pipeline.run(source).warnings[0]
+    with pytest.raises(PipelineError, match=r"`19\.csv`, row 2"):
+        pipeline.run(interrupted(source, 5))
+    records = pipeline.records()
+    assert [record.json()["n"] for record in records] == list(range(19))
+    assert records[-1].offset - records[0].offset == 18
+
+
+def test_a_position_from_before_types_were_inferred_keeps_text(tmp_path):
+    (tmp_path / "a.csv").write_text("n,m\n1,\n,\n2,x\n")
+    checksum = zlib.crc32((tmp_path / "a.csv").read_bytes())
+    position = {"a.csv": {"size": (tmp_path / "a.csv").stat().st_size, "checksum": checksum, "rows": 2}}
+    source = FileSource(path=tmp_path, topic="t", key=["n"], stable_for=0)
+    for expected in [(b'{"n":"2","m":"x"}', b'{"n":"2"}'), (b'{"n":"3","m":""}', b'{"n":"3"}')]:
+        messages = []
+        for batch in source.read(Context("p", position, print)):
+            messages += [(message.value, message.key) for message in batch.messages]
+            position = position | dict(batch.position or {})
+            if batch.caught_up:
+                break
+        assert messages == [expected]
+        (tmp_path / "b.csv").write_text("n,m\n3,\n")
 
 
 @pytest.mark.parametrize("move", [os.rename, shutil.copy])

@@ -11,14 +11,16 @@ import os
 import re
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from typing import Any
 
 from headwater._files.header import Header, find_header
-from headwater._files.opening import PIECE_BYTES, codec_of, decoded
+from headwater._files.opening import PIECE_BYTES, codec_of, decoded, format_of
 from headwater._files.options import FileOptions
 from headwater._headwater import TableRows
 from headwater._process.extras import require
@@ -30,6 +32,9 @@ _SEPARATORS = ",;\t|"
 _HEAD_ROWS = 50
 _HEAD_CHARACTERS = 1 << 16
 _BATCH_ROWS_MAX = 16_384
+# A query costs as much as splitting this many bytes, so up to `_SMALL_FILES_MAX` smaller files share one.
+_SMALL_BYTES = 256 << 10
+_SMALL_FILES_MAX = 100
 _COLUMNS_MAX = 20_000
 _QUOTE_HINT = 'a field with quotes must be enclosed in quotes, and have its own ones doubled: `"5"" disk"`'
 
@@ -50,6 +55,8 @@ class CsvFile:
         self._copies = ExitStack()
         self._line_bytes_max = max(2_000_000, 2 * row_bytes_max)
         self._quote = '"'
+        # All rows, if `CsvFiles` has split them together with those of other files.
+        self._split: list[Any] | None = None
         try:
             head = self._inspect()
             if options.encoding:
@@ -101,31 +108,34 @@ class CsvFile:
         if not first and not common:
             return ","
         settings = "all_varchar=true, null_padding=true, strict_mode=false, sample_size=200"
-        with self._connected() as connection:
-            query = f"SELECT Delimiter FROM sniff_csv({self._source()}, {settings})"
-            (found,) = connection.sql(query).fetchone()
+        with _connected() as connection:
+            query = f"SELECT Delimiter FROM sniff_csv({_pattern(self._path)}, {self._dialect()}, {settings})"
+            found = connection.sql(query).fetchall()[0][0]
         if found in common or (found in first and not common):
             return str(found)
         raise MisuseError(
             "cannot tell what separates the fields", hint="name it with `delimiter`", arguments={"delimiter": None}
         )
 
-    def _source(self) -> str:
+    def _dialect(self) -> str:
         """Returns the arguments that DuckDB's sniffer and its reader share."""
         return (
-            f"{_literal(glob.escape(str(self._path)))}, compression='{self._codec}', header=false, comment='', "
+            f"compression='{self._codec}', header=false, comment='', "
             f"quote='{self._quote}', escape='{self._quote}', max_line_size={self._line_bytes_max}, "
             f"skip={(self._options.header_line or 1) - 1}"
         )
 
-    def _query(self, *, is_strict: bool = True) -> str:
+    def _settings(self, *, is_strict: bool = True) -> str:
         columns = ", ".join(f"c{index}: 'VARCHAR'" for index in range(self._width))
         # No field is a bare line end, so an empty one stays empty. Padding needs a single thread.
         return (
-            f"FROM read_csv({self._source()}, delim={_literal(self._separator)}, columns={{{columns}}}, "
+            f"{self._dialect()}, delim={_literal(self._separator)}, columns={{{columns}}}, "
             "auto_detect=false, hive_partitioning=false, nullstr='\n', allow_quoted_nulls=false, "
-            f"null_padding=true, parallel=false, strict_mode={is_strict})"
+            f"null_padding=true, parallel=false, strict_mode={is_strict}"
         )
+
+    def _query(self, *, is_strict: bool = True) -> str:
+        return f"FROM read_csv({_pattern(self._path)}, {self._settings(is_strict=is_strict)})"
 
     def batches(self) -> Iterator[TableRows]:
         """Yields the rows below the header.
@@ -135,15 +145,19 @@ class CsvFile:
         """
         if self._is_empty:
             return
-        with self._connected(self._adapt) as connection:
+        is_first = True
+        for batch in self._all_rows() if self._split is None else self._split:
+            start = self._read_header(batch) if is_first else 0
+            if start is not None:
+                is_first = False
+                yield TableRows(batch.slice(start))
+        self._split = None
+
+    def _all_rows(self) -> Iterator[Any]:
+        with _connected(self._adapt) as connection:
             self._check_last_quote(connection)
-            is_first = True
             with connection.sql(self._query()).to_arrow_reader(self._batch_rows) as reader:
-                for batch in reader:
-                    start = self._read_header(batch) if is_first else 0
-                    if start is not None:
-                        is_first = False
-                        yield TableRows(batch.slice(start))
+                yield from reader
 
     def _read_header(self, batch: Any) -> int | None:
         """Returns the index of the first row of data; None if the batch begins with too many empty rows."""
@@ -166,7 +180,7 @@ class CsvFile:
         if not (self._quote and self._may_end_in_quotes):
             return
         queries = [f"SELECT count(COLUMNS(*)) {self._query(is_strict=is_strict)}" for is_strict in (True, False)]
-        if len({connection.sql(query).fetchone() for query in queries}) > 1:
+        if len({connection.sql(query).fetchall()[0] for query in queries}) > 1:
             self._adapt("unterminated quote")
             raise MisuseError("a quote is never closed", hint=_QUOTE_HINT)
         self._may_end_in_quotes = False
@@ -187,24 +201,73 @@ class CsvFile:
             return
         raise RestartError
 
-    @contextmanager
-    def _connected(self, adapt: Callable[[str], None] | None = None) -> Iterator[Any]:
-        """Yields a connection, and converts its errors, which can also arrive through pyarrow."""
-        duckdb, pyarrow, database = _libraries(os.getpid())
-        try:
-            with closing(database.cursor()) as connection:
-                yield connection
-        except HeadwaterError:
-            raise
-        except (duckdb.Error, pyarrow.ArrowException, OSError) as error:
-            if isinstance(error, duckdb.InterruptException) or isinstance(error.__cause__, KeyboardInterrupt):
-                raise KeyboardInterrupt from None
-            if adapt:
-                adapt(str(error))
-            raise _explained(str(error)) from None
-
     def close(self) -> None:
         self._copies.close()
+
+
+class CsvFiles:
+    """Opens the CSV files among `paths`, mostly in this order, and reads ahead where they are small."""
+
+    def __init__(self, paths: Sequence[Path], options: FileOptions, row_bytes_max: int) -> None:
+        self._paths = paths
+        self._indexes = {path: index for index, path in enumerate(paths)}
+        self._options = options
+        self._row_bytes_max = row_bytes_max
+        self._ahead: dict[Path, CsvFile] = {}
+        # The files before this index have been considered.
+        self._end = 0
+
+    def open(self, path: Path) -> CsvFile | None:
+        """Returns None if the file has another format."""
+        index = self._indexes[path]
+        # With an encoding, each file has a temporary copy.
+        if index >= self._end and index + 1 < len(self._paths) and not self._options.encoding:
+            self._end = index + _SMALL_FILES_MAX
+            self._read_ahead(self._paths[index : self._end])
+        return self._ahead.pop(path, None) or self._open(path)
+
+    def _open(self, path: Path) -> CsvFile | None:
+        format = format_of(path, self._options)
+        if format not in ("csv", "tsv"):
+            return None
+        return CsvFile(path, self._options, is_tsv=format == "tsv", row_bytes_max=self._row_bytes_max)
+
+    def _read_ahead(self, paths: Sequence[Path]) -> None:
+        """Ignores errors, because a file reports its own when its turn comes."""
+        self._ahead = {}
+        alike: dict[str, list[CsvFile]] = defaultdict(list)
+        for path in paths:
+            with suppress(HeadwaterError, OSError):
+                if path.stat().st_size <= _SMALL_BYTES and (file := self._open(path)):
+                    self._ahead[path] = file
+                    if file._characters <= _SMALL_BYTES and not file._may_end_in_quotes:
+                        alike[file._settings()].append(file)
+        for settings, files in alike.items():
+            patterns = ", ".join(_pattern(file._path) for file in files)
+            with suppress(MisuseError), _connected() as connection:
+                table = connection.sql(f"SELECT *, file_index FROM read_csv([{patterns}], {settings})").to_arrow_table()
+                indexes = table["file_index"].to_pylist()
+                table = table.drop_columns("file_index").combine_chunks()
+                for index, file in enumerate(files):
+                    start = bisect_left(indexes, index)
+                    file._split = table.slice(start, bisect_left(indexes, index + 1) - start).to_batches()
+
+
+@contextmanager
+def _connected(adapt: Callable[[str], None] | None = None) -> Iterator[Any]:
+    """Yields a connection, and converts its errors, which can also arrive through pyarrow."""
+    duckdb, pyarrow, database = _libraries(os.getpid())
+    try:
+        with closing(database.cursor()) as connection:
+            yield connection
+    except HeadwaterError:
+        raise
+    except (duckdb.Error, pyarrow.ArrowException, OSError) as error:
+        if isinstance(error, duckdb.InterruptException) or isinstance(error.__cause__, KeyboardInterrupt):
+            raise KeyboardInterrupt from None
+        if adapt:
+            adapt(str(error))
+        raise _explained(str(error)) from None
 
 
 @cache
@@ -213,6 +276,10 @@ def _libraries(_process: int) -> tuple[Any, Any, Any]:
     duckdb = require("duckdb", "sql")
     pyarrow = require("pyarrow", "sql")
     return duckdb, pyarrow, duckdb.connect(config={"threads": 1, "autoinstall_known_extensions": False})
+
+
+def _pattern(path: Path) -> str:
+    return _literal(glob.escape(str(path)))
 
 
 def _literal(text: str) -> str:

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import IO, Self, TypeVar
 
 from headwater._display import notebook, status_line
-from headwater._files.csv_file import CsvFile, RestartError
+from headwater._files.csv_file import CsvFile, CsvFiles, RestartError
 from headwater._files.header import Header
 from headwater._files.opening import PIECE_BYTES, codec_of, decoded, decompressed, format_of, naming
 from headwater._files.options import FileOptions
@@ -39,6 +39,7 @@ class Reader:
         key: the field whose text is the key, or the fields that form a JSON object.
         limit: the size of the largest record, and the setting that it comes from.
         keeps_bad_rows: whether batches contain bad rows, with their problem. Otherwise the first one is an error.
+        csv_files: opens the CSV files, if these are part of a longer list.
         root: errors name the files relative to it.
     """
 
@@ -51,6 +52,7 @@ class Reader:
         timestamp: str | None,
         limit: tuple[int, str],
         keeps_bad_rows: bool = False,
+        csv_files: CsvFiles | None = None,
         root: Path | None = None,
     ) -> None:
         self.fields = RecordFields(key, timestamp, options.date_order, *limit)
@@ -58,7 +60,7 @@ class Reader:
         # A replay continues after the program has changed its directory.
         self._files = [(path.relative_to(root).as_posix() if root else str(path), path.absolute()) for path in paths]
         self._options = options
-        self._bytes_max = limit[0]
+        self._csv_files = csv_files or CsvFiles([path for _, path in self._files], options, limit[0])
         self._keeps_bad_rows = keeps_bad_rows
         self._tables: dict[Path, CsvFile] = {}
         self._kept: dict[Path, list[TableRows]] = {}
@@ -73,9 +75,7 @@ class Reader:
         with closing(_Meter("inferring", self._files, is_hidden=in_background)) as meter:
             for name, path in self._files:
                 with naming(name):
-                    format = format_of(path, self._options)
-                    if format in ("csv", "tsv") and path not in self._tables:
-                        table = CsvFile(path, self._options, is_tsv=format == "tsv", row_bytes_max=self._bytes_max)
+                    if path not in self._tables and (table := self._csv_files.open(path)):
                         self._tables[path] = table
                         self._survey_table(path, table, meter, 0 if in_background else 1)
                         if table.titles:

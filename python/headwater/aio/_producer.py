@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from headwater._arguments.durations import Duration
 from headwater._clients.types import ClusterLike, GroupMetadata, OffsetAndMetadata
+from headwater._files.sending import COLUMNS, Transfer
 from headwater._headwater import Delivery, RecordMetadata
 from headwater._headwater import Producer as Native
 from headwater.aio._client import Client, awaited, can_wait, documented_by, immediate, serializers
@@ -92,10 +93,29 @@ class Producer(Client):
         result = self._native._send(topic, value, key, headers, partition, timestamp)
         return result if type(result) is Delivery else await run(result)
 
+    async def _send_file(self, topic: str, files: Any, **options: Any) -> int:
+        transfer = await asyncio.to_thread(Transfer, self._native, topic, files, **options)
+        # After a cancellation, a thread may still run the generator. It is closed when that thread drops it.
+        batches = transfer.batches()
+        while True:
+            try:
+                records = await asyncio.to_thread(next, batches, None)
+            except (HeadwaterError, OSError) as error:
+                await self.flush()
+                raise transfer.unreadable(error) from None
+            try:
+                if records is None:
+                    await self.flush()
+                    return transfer.sent
+                transfer.sent += await self.send_arrow(topic, records.table(), **COLUMNS)
+            except HeadwaterError as error:
+                raise transfer.undelivered(error) from None
+
     produce = awaited(Native.produce, _produce)
     send = awaited(Native.send, _send)
     produce_many = awaited(Native.produce_many)
     send_arrow = awaited(Native.send_arrow)
+    send_file = awaited(Native.send_file, _send_file)
     poll = awaited(Native.poll)
     flush = awaited(Native.flush)
     init_transactions = awaited(Native.init_transactions)

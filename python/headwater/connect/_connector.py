@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Literal, NamedTuple
 
 from headwater._arguments.durations import Duration
 from headwater._clients.types import Position
-from headwater._headwater import Admin, Record
+from headwater._headwater import Admin, FileRecords, Record
 from headwater._process.platforms import volume_id
 from headwater._runtime.dead_letters import is_rejected_record
 from headwater._runtime.worker import is_temporary
@@ -59,6 +59,28 @@ class Message(NamedTuple):
     headers: Sequence[tuple[str, str | bytes | None]] | None = None
     timestamp: int | None = None
     error: str | None = None
+
+
+class FileMessages(Sequence[Message]):
+    """The rows of a file. The runner sends them without making a `Message` for each, unless one of them is bad."""
+
+    def __init__(self, topic: str, file: str, records: FileRecords) -> None:
+        self.topic = topic
+        self.header = ("file", file)
+        self.records = records
+        self.problems = records.problems()
+
+    def __len__(self) -> int:
+        return len(self.records)
+
+    def __getitem__(self, index: Any) -> Any:
+        at = range(len(self))[index]
+        if isinstance(at, range):
+            return [self[each] for each in at]
+        value, key, timestamp = self.records.record(at)
+        problem = self.problems.get(at)
+        error = problem and f"`{self.header[1]}`, row {self.records.row(at)}: {problem.message}"
+        return Message(self.topic, value, key, [self.header], timestamp, error)
 
 
 class Batch(NamedTuple):

@@ -2,47 +2,38 @@
 
 from __future__ import annotations
 
-import csv
-import io
 import os
+import time
 import zlib
-from collections.abc import Callable, Generator, Iterator
-from dataclasses import dataclass, field
-from itertools import islice
+from bisect import bisect_right
+from collections.abc import Generator, Iterator
+from contextlib import closing
+from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
-from typing import Any, BinaryIO, Literal
+from typing import Any, Literal
 
 from headwater._arguments.durations import Duration, seconds
-from headwater._process.extras import require
+from headwater._files.csv_file import CsvFiles
+from headwater._files.opening import PIECE_BYTES, SUFFIXES, suffix_of
+from headwater._files.options import ColumnType, DateOrder, FileFormat, FileOptions
+from headwater._files.reader import Reader
+from headwater._headwater import FileRecords
 from headwater._process.platforms import is_litter, open_shared, read_at
 from headwater._runtime.redaction import rewritten
 from headwater._runtime.waits import sleep, waiting
-from headwater.connect._connector import (
-    BATCH_BYTES_MAX,
-    BATCH_RECORDS_MAX,
-    Batch,
-    Context,
-    Message,
-    PipelineError,
-    Source,
-)
-from headwater.connect._json import document, dumps, loads, to_bytes
-from headwater.errors import ConfigError
+from headwater.connect._connector import BATCH_BYTES_MAX, Batch, Context, FileMessages, PipelineError, Source
+from headwater.errors import ConfigError, MisuseError
 
-_FORMATS = {".csv": "csv", ".jsonl": "jsonl", ".ndjson": "jsonl", ".parquet": "parquet"}
-# Read few rows at a time, because rows can be far larger than the file's metadata suggests.
-_PARQUET_ROWS_MAX = 64
-_PARQUET_BUFFER_BYTES = 64 << 10
-_TYPES: dict[str, Callable[[str], object]] = {"int": int, "float": float, "json": loads}
-_HINTS: dict[type, str] = {
-    UnicodeDecodeError: 'save the file as UTF-8; in Excel, choose "CSV UTF-8"',
-    csv.Error: "check `delimiter`, or repair or remove the file",
-}
+# A transaction ends after this many rows or files, or `BATCH_BYTES_MAX`.
+ROWS_MAX = 50_000
+_FILES_MAX = 500
+# The entry of the position that says whether the types of CSV are inferred. No file that is read has such a name.
+_INFERS_TYPES = "_infers_types"
 
 
 @dataclass(kw_only=True)
 class FileSource(Source):
-    """Sends each row of the CSV, JSON Lines and Parquet files in a directory as JSON, exactly once.
+    """Sends each row of the files in a directory, exactly once. It reads them as `Producer.send_file` does.
 
     Names that start with `.` or `_` are ignored: write a file under such a name, and rename it when it is complete.
     So are the files that editors and file managers leave, such as `orders.csv~` and `Thumbs.db`.
@@ -52,20 +43,28 @@ class FileSource(Source):
         path: the directory.
         topic: the topic to write.
         pattern: selects the files; `**/*` includes subdirectories.
-        format: None chooses by the suffix: `.csv`, `.jsonl`, `.ndjson` or `.parquet`.
-        key: the columns of the record key, which is a JSON object.
-        delimiter: separates the fields of CSV files, which must be UTF-8 and have a header line.
-        types: types of CSV columns, in which an empty field is null. Other columns stay text.
-        stable_for: how long a file must be unchanged before it is read.
+        format: None reads `.csv`, `.tsv`, `.json`, `.jsonl`, `.ndjson` and `.parquet`, also with `.gz` or `.zst`.
+        key: the fields of the record key, which is a JSON object.
+        types: as in `send_file`. Other CSV columns get their types from the rows of each file, so name those that
+            could differ, such as postal codes.
+        timestamp, encoding, delimiter, header_line, columns, decimal, date_order, null: as in `send_file`.
+        stable_for: how long ago a file must have been modified before it is read.
     """
 
     path: str | os.PathLike[str]
     topic: str
     pattern: str = "*"
-    format: Literal["csv", "jsonl", "parquet"] | None = None
+    format: FileFormat | None = None
     key: list[str] = field(default_factory=list)
-    delimiter: str = ","
-    types: dict[str, Literal["int", "float", "json"]] = field(default_factory=dict)
+    timestamp: str | None = None
+    encoding: str | None = None
+    delimiter: str | None = None
+    header_line: int | None = None
+    columns: list[str] | None = None
+    types: dict[str, ColumnType] = field(default_factory=dict)
+    decimal: Literal[".", ","] | None = None
+    date_order: DateOrder | None = None
+    null: str | None = None
     stable_for: Duration = "1s"
 
     lag_unit = "files"
@@ -77,32 +76,58 @@ class FileSource(Source):
         self.path = rewritten(self.path, str(Path(self.path).absolute()))
 
     def check(self, context: Context) -> None:
+        self._options()
         path = Path(self.path)
         if path.is_file() or (set(str(path)) & set("*?") and not path.exists()):
             raise ConfigError("`path` must be a directory", hint='select its files with `pattern`, such as "*.csv"')
         # `glob` treats a missing or unreadable directory as empty.
         os.scandir(self.path).close()
 
+    def _options(self) -> FileOptions:
+        try:
+            return FileOptions(**{each.name: getattr(self, each.name) for each in fields(FileOptions)})
+        except MisuseError as error:
+            raise ConfigError(error.message) from None
+
     def read(self, context: Context) -> Generator[Batch, None, None]:
         known = dict(context.position)
+        # A position without the entry has sent CSV as text. Other types would change the keys of its topic.
+        infers_types = known.pop(_INFERS_TYPES, not known)
+        options = self._options()
+        if not infers_types:
+            options = replace(options, types={"*": "text", **self.types})
+        transaction = _Transaction({} if _INFERS_TYPES in context.position else {_INFERS_TYPES: infers_types})
         while True:
             versions = dict(self._list(context))
+            listed_at = time.monotonic()
             # Forget no file if the directory is empty, because it may be a mount point whose files will come back.
             if versions and (removed := known.keys() - versions.keys()):
-                yield Batch(position=dict.fromkeys(removed))
+                transaction.position |= dict.fromkeys(removed)
                 known = {name: entry for name, entry in known.items() if name in versions}
             changed = [name for name in sorted(versions) if known.get(name, {}).get("done") != versions[name]]
-            if changed:
-                yield Batch(lag=len(changed))
-                with waiting("new files to stay unchanged for `stable_for`"):
-                    sleep(seconds("stable_for", self.stable_for))
+            csv_files = CsvFiles([Path(self.path, name).absolute() for name in changed], options, self.record_bytes_max)
             for index, name in enumerate(changed):
-                with open_shared(Path(self.path, name)) as file:
-                    if _version(os.fstat(file.fileno())) == versions[name]:
-                        for messages, entry in self._read_file(file, name, known.get(name), context):
-                            yield Batch(messages, {name: entry}, lag=len(changed) - index)
+                lag = len(changed) - index
+                if wait := self._seconds_until_stable(versions[name], listed_at):
+                    yield transaction.end(lag)
+                    with waiting("new files to stay unchanged for `stable_for`"):
+                        sleep(wait)
+                try:
+                    with self._reader(name, options, csv_files) as reader:
+                        for messages, entry in self._read_file(reader, name, versions[name], known.get(name), context):
+                            yield from transaction.add(messages, name, entry, lag)
                             known[name] = entry
-            yield Batch(caught_up=True)
+                except MisuseError as error:
+                    # Not a dead letter, because the rows after it would be lost.
+                    yield transaction.end(lag)
+                    hint = error.hint or "repair or remove the file"
+                    raise PipelineError(f"cannot read {error.message}", hint=hint) from None
+            yield transaction.end(None, caught_up=True) if versions else Batch(caught_up=True)
+
+    def _seconds_until_stable(self, version: list[int], listed_at: float) -> float:
+        """A file from the future, as a file server with another clock has them, counts from when it was listed."""
+        age = max(time.time() - version[1] / 1e9, time.monotonic() - listed_at)
+        return max(seconds("stable_for", self.stable_for) - age, 0)
 
     def _list(self, context: Context) -> Iterator[tuple[str, list[int]]]:
         self.check(context)
@@ -113,109 +138,101 @@ class FileSource(Source):
             text = name.as_posix().encode(errors="replace").decode()
             if text != name.as_posix():
                 context.warn(f"ignoring `{text}`, whose name is not UTF-8: rename it")
-            elif self.format or path.suffix.lower() in _FORMATS:
-                yield name.as_posix(), _version(path.stat())
+            elif self.format or suffix_of(path) in SUFFIXES:
+                yield name.as_posix(), _version(path)
             else:
-                context.warn(f"ignoring files that do not end in {', '.join(_FORMATS)}: set `format` or `pattern`")
+                context.warn(f"ignoring files that do not end in {', '.join(SUFFIXES)}: set `format` or `pattern`")
 
     def _read_file(
-        self, file: BinaryIO, name: str, known: dict[str, Any] | None, context: Context
-    ) -> Iterator[tuple[list[Message], dict[str, Any]]]:
-        version = _version(os.fstat(file.fileno()))
+        self, reader: Reader, name: str, version: list[int], known: dict[str, Any] | None, context: Context
+    ) -> Iterator[tuple[FileMessages | None, dict[str, Any]]]:
+        """Yields rows and the entry after them. Ends early if the file changes; the next round then finds it."""
+        path = Path(self.path, name)
+        if _version(path) != version:
+            return
         rows = 0
-        if known and _checksum(file, known["size"]) == known["checksum"]:
+        if known and _checksum(path, known["size"]) == known["checksum"]:
             rows = known["rows"]
             if known["size"] != version[0]:
                 context.warn(f"`{name}` has grown since it was read, so row {rows} may have been incomplete")
         elif known:
             context.warn(f"`{name}` was replaced, and is read from its start")
-        entry = {"size": version[0], "checksum": _checksum(file, version[0])}
-        messages = []
-        size = 0
-        for message in islice(self._messages(file, name, context), rows, None):
-            rows += 1
-            error = f"`{name}`, row {rows}: {message.error}" if message.error else message.error
-            messages.append(Message(self.topic, message.value, message.key, [("file", name)], error=error))
-            size += len(message.value)
-            if len(messages) >= BATCH_RECORDS_MAX or size >= BATCH_BYTES_MAX:
-                yield messages, {**entry, "rows": rows}
-                messages = []
-                size = 0
-        yield messages, {**entry, "rows": rows, "done": version}
-
-    def _messages(self, file: BinaryIO, name: str, context: Context) -> Iterator[Message]:
-        readers: dict[str, Callable[[BinaryIO], Iterator[Message]]] = {
-            "csv": lambda file: self._csv(file, context),
-            "jsonl": self._json_lines,
-            "parquet": self._parquet,
-        }
-        file.seek(0)
+        entry = {"size": version[0], "checksum": _checksum(path, version[0])}
         try:
-            read = readers[self.format or _FORMATS[Path(name).suffix.lower()]]
-            yield from read(file)
-        except (ValueError, csv.Error) as error:
-            # Not a dead letter, because the rows after it would be lost.
-            hint = _HINTS.get(type(error), "repair or remove the file")
-            raise PipelineError(f"cannot read `{name}`: {error}", hint=hint) from None
+            for records in _records_after(reader, rows):
+                if _version(path) != version:
+                    return
+                rows = records.row(len(records) - 1)
+                yield FileMessages(self.topic, name, records), {**entry, "rows": rows}
+        except MisuseError:
+            if _version(path) == version:
+                raise
+        if _version(path) == version:
+            yield None, {**entry, "rows": rows, "done": version}
 
-    def _message(self, row: Any, value: str | bytes) -> Message:
-        if missing := [name for name in self.key if not isinstance(row, dict) or name not in row]:
-            return Message(self.topic, value, error=f"the key column `{missing[0]}` is missing")
-        key = {name: row[name] for name in self.key}
-        return Message(self.topic, value, to_bytes(key or None))
-
-    def _json_lines(self, file: BinaryIO) -> Iterator[Message]:
-        while line := file.readline(self.record_bytes_max + 1):
-            rest = line
-            while len(rest) > self.record_bytes_max and not rest.endswith(b"\n"):
-                rest = file.readline(self.record_bytes_max + 1)
-            try:
-                if rest is not line:
-                    yield Message(self.topic, line, error="the line is longer than `record_bytes_max`")
-                elif text := line.decode("utf-8-sig").strip():
-                    yield self._message(loads(text), text)
-            except (ValueError, ArithmeticError, RecursionError) as error:
-                yield Message(self.topic, line, error=f"invalid JSON: {error}")
-
-    def _csv(self, file: BinaryIO, context: Context) -> Iterator[Message]:
-        csv.field_size_limit(max(csv.field_size_limit(), self.record_bytes_max))
-        with io.TextIOWrapper(file, "utf-8-sig", newline="") as text:
-            lines = filter(None, csv.reader(text, delimiter=self.delimiter, strict=True))
-            names = next(lines, list(self.types))
-            if len(names) == 1 and set(names[0]) & set(",;\t"):
-                context.warn(f"reading {names[0][:100]!r} as a single column: set `delimiter` to split it")
-            if len(set(names)) < len(names) or self.types.keys() - set(names):
-                raise ValueError(f"the header {names} repeats a name, or lacks a column of `types`")
-            for fields in lines:
-                try:
-                    if len(fields) != len(names):
-                        raise ValueError(f"expected {len(names)} fields, found {len(fields)}")
-                    row: dict[str, Any] = dict(zip(names, fields, strict=True))
-                    for name, kind in self.types.items():
-                        row[name] = _TYPES[kind](row[name]) if row[name] else None
-                    yield self._message(row, dumps(row))
-                except ValueError as error:
-                    yield Message(self.topic, dumps(fields), error=str(error))
-
-    def _parquet(self, file: BinaryIO) -> Iterator[Message]:
-        reader = require("pyarrow.parquet", "arrow").ParquetFile(
-            file, buffer_size=_PARQUET_BUFFER_BYTES, pre_buffer=False
+    def _reader(self, name: str, options: FileOptions, csv_files: CsvFiles) -> Reader:
+        return Reader(
+            [Path(self.path, name)],
+            options,
+            key=self.key,
+            timestamp=self.timestamp,
+            limit=(self.record_bytes_max, "record_bytes_max"),
+            keeps_bad_rows=True,
+            csv_files=csv_files,
+            root=Path(self.path),
         )
-        for index in range(reader.num_row_groups):
-            group = reader.metadata.row_group(index)
-            fitting_rows = 1 + BATCH_BYTES_MAX * group.num_rows // max(1, group.total_byte_size)
-            count = min(_PARQUET_ROWS_MAX, fitting_rows)
-            for batch in reader.iter_batches(count, [index], use_threads=False):
-                yield from (self._message(row, document(row)) for row in batch.to_pylist())
 
 
-def _version(stat: os.stat_result) -> list[int]:
+def _records_after(reader: Reader, rows: int) -> Iterator[FileRecords]:
+    reader.survey(in_background=True)
+    with closing(reader.batches(in_background=True)) as batches:
+        for records in batches:
+            start = bisect_right(range(len(records)), rows, key=records.row)
+            while part := records.slice(start, ROWS_MAX, BATCH_BYTES_MAX):
+                yield part
+                start += len(part)
+
+
+class _Transaction:
+    """Lets small files share a transaction. Their entries are written at its end."""
+
+    def __init__(self, position: dict[str, Any]) -> None:
+        self.position = position
+        self._rows = 0
+        self._bytes = 0
+
+    def add(self, messages: FileMessages | None, name: str, entry: dict[str, Any], lag: int) -> Iterator[Batch]:
+        # A bad row may stop the pipeline, which must not undo the files before it.
+        if messages and messages.problems and self._rows:
+            yield self.end(lag)
+        self.position[name] = entry
+        if messages:
+            self._rows += len(messages)
+            self._bytes += messages.records.nbytes
+        if self._rows >= ROWS_MAX or self._bytes >= BATCH_BYTES_MAX or len(self.position) >= _FILES_MAX:
+            yield self.end(lag)._replace(messages=messages or ())
+        elif messages:
+            yield Batch(messages, lag=lag, commit=False)
+
+    def end(self, lag: int | None, *, caught_up: bool = False) -> Batch:
+        batch = Batch(position=self.position, caught_up=caught_up, lag=lag)
+        self.position = {}
+        self._rows = self._bytes = 0
+        return batch
+
+
+def _version(path: Path) -> list[int]:
+    """Returns the size and the time of the last change; nothing if the file has been removed."""
+    try:
+        stat = path.stat()
+    except FileNotFoundError:
+        return [0, 0]
     return [stat.st_size, stat.st_mtime_ns]
 
 
-def _checksum(file: BinaryIO, size: int) -> int:
+def _checksum(path: Path, size: int) -> int:
     checksum = 0
-    for start in range(0, size, BATCH_BYTES_MAX):
-        data = read_at(file.fileno(), min(BATCH_BYTES_MAX, size - start), start)
-        checksum = zlib.crc32(data, checksum)
+    with open_shared(path) as file:
+        for start in range(0, size, PIECE_BYTES):
+            checksum = zlib.crc32(read_at(file.fileno(), min(PIECE_BYTES, size - start), start), checksum)
     return checksum

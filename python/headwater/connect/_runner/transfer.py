@@ -11,11 +11,20 @@ from contextlib import closing, nullcontext, suppress
 from typing import Any
 
 from headwater._arguments.durations import milliseconds, seconds
+from headwater._files.sending import COLUMNS
 from headwater._runtime.checkpoints import origins_of
 from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, dead_letter, place, sending_dead_letters
 from headwater._runtime.topics import TABLE_CONFIG
 from headwater._runtime.waits import waiting
-from headwater.connect._connector import POSITION_FORMAT, Context, Message, PipelineError, Source, check_format
+from headwater.connect._connector import (
+    POSITION_FORMAT,
+    Context,
+    FileMessages,
+    Message,
+    PipelineError,
+    Source,
+    check_format,
+)
 from headwater.connect._json import to_bytes
 from headwater.connect._runner.identity import IDENTITY
 from headwater.connect._runner.topics import CLOSE_SECONDS_MAX, CLUSTER, position_topic, put
@@ -174,6 +183,12 @@ class Output:
     def send(self, messages: Sequence[Message], position: Mapping[str, Any] | None = None) -> None:
         if messages or position:
             self._begin()
+        if isinstance(messages, FileMessages) and not messages.problems:
+            if messages.topic not in self._topics:
+                self._create(messages.topic)
+            rows = messages.records.table(messages.header)
+            self.records += self._producer.send_arrow(messages.topic, rows, headers="headers", **COLUMNS)
+            messages = ()
         for message in messages:
             topic, value, key, headers, timestamp, error = message
             value = to_bytes(value)
