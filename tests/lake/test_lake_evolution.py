@@ -20,7 +20,7 @@ import headwater
 import pyarrow as pa
 import pytest
 import requests
-from support.lakes import Lake
+from support.lakes import Lake, stored_bytes
 
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
 
@@ -335,3 +335,32 @@ def test_the_column_of_the_days_changes_its_type(subject: Subject) -> None:
     for kind in ("long", "double"):
         subject.add(subject.avro(field("at_ms", kind), at_ms=1), partition_by="at_ms")
     assert list(map(str, subject.table.column("at_ms_day"))) == ["1970-01-01"] * 2
+
+
+def send(subject: Subject, value: bytes) -> None:
+    subject.producer.send(subject.table.topic, value, partition=0).result()
+    subject.table.sent += 1
+
+
+def test_the_names_of_left_out_fields_are_not_stored(subject: Subject) -> None:
+    fields = [field("x", record(field("a"), field("inner_secret", default=1))), field("outer_secret", default=7)]
+    for _ in range(2):
+        send(subject, subject.avro(*fields, x={"a": 1, "inner_secret": 2}, outer_secret=3))
+        subject.table.export(value_format="avro", columns=["n", "x.a"])
+        assert b"_secret" not in stored_bytes(subject.table.to)
+    # The earlier rows had a value, so they do not get the default.
+    send(subject, subject.avro(*fields, x={"a": 1, "inner_secret": 2}, outer_secret=3))
+    subject.table.export(value_format="avro", columns=["n", "x.a", "outer_secret"])
+    assert subject.table.column("outer_secret") == [None, None, 3]
+
+
+def test_a_left_out_field_never_fills_a_column_of_its_earlier_name(subject: Subject) -> None:
+    subject.allow("NONE")
+    message = 'syntax = "proto3"; message Row {{ int32 n = 1; int32 {} = 2; {} }}'
+    old = subject.frame("PROTOBUF", message.format("code", ""))
+    new = subject.frame("PROTOBUF", message.format("secret", "int32 code = 3;"))
+    for value in (new + b"\x00\x08\x00\x10\x63\x18\x05", old + b"\x00\x08\x01\x10\x63"):
+        send(subject, value)
+        subject.table.export(value_format="protobuf", columns=["n", "code"])
+        assert b"secret" not in stored_bytes(subject.table.to)
+    assert 0x63 not in subject.table.column("code")

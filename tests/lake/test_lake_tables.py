@@ -372,6 +372,7 @@ def test_delta_offsets_survive_maintenance(
 
 def test_iceberg_keeps_a_bounded_history(new_lake: Callable[..., Lake], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("headwater.lake._formats.iceberg_directory.SNAPSHOTS_MAX", 3)
+    monkeypatch.setattr("headwater.lake._formats.iceberg_directory.KEPT_SECONDS", -60)
     iceberg = new_lake("iceberg")
     iceberg.send(7)
     iceberg.export(commit_records=1)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+import re
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, TypeVar
 
 from headwater._headwater import Admin, Consumer
@@ -17,7 +18,21 @@ TABLE_CONFIG: Mapping[str, Any] = {
     "delete.retention.ms": 3650 * DAY_MS,
 }
 _POLL_SECONDS = 0.02
+# The names that pipelines, `headwater copy` and jobs give to their own topics.
+_OF_PIPELINE = re.compile(r"_connect-.+\.(position|status)|headwater-copies")
+_OF_JOB = re.compile(r"(.+)-(changelog|task-assignment|definition|repartition-.+)")
 Batch = TypeVar("Batch")
+
+
+def without_private_topics(topics: Collection[str]) -> list[str]:
+    """Leaves out the topics in which jobs, pipelines and copies keep their state. Each job has a topic for its tasks."""
+    names = set(topics)
+
+    def is_private(topic: str) -> bool:
+        of_job = _OF_JOB.fullmatch(topic)
+        return bool(_OF_PIPELINE.fullmatch(topic) or (of_job and f"{of_job[1]}-task-assignment" in names))
+
+    return [topic for topic in topics if not is_private(topic)]
 
 
 def ensure_topic(

@@ -47,9 +47,10 @@ class LakeSink(Connector):
     # `make fix` writes the following from `WriteOptions` and `ReadOptions`.
     format: Format | None = None
     partition_by: str | list[str] | None = None
+    original_values: bool = False
     group: str | None = None
     commit_records: int | None = None
-    merge: bool = False
+    merge: bool | None = None
     retention: Duration | None = None
     zstd_level: int = 1
     columns: list[str] | None = None
@@ -139,6 +140,7 @@ def _export(
     exporter = lake.Exporter(cluster=clients.cluster, config=clients.for_scans, **sink._exporter_arguments())
     transfer = Transfer(sink.topic, exporter._settings, send_dead_letters, report, worker.warn)
     while await_topic(worker, sink.topic):
-        transfer.catch_up(is_following=True)
+        if not transfer.is_idle():
+            transfer.catch_up(is_following=True)
         report()
         worker.end_round(seconds("commit_interval", sink.commit_interval))

@@ -55,6 +55,7 @@ def main(
     follow: bool,
     json: bool,
     quiet: bool,
+    no_merge: bool = False,
     data: str | None = None,
     backup: str | None = None,
     at: str | None = None,
@@ -66,6 +67,8 @@ def main(
     log.setLevel(logging.WARNING if quiet else logging.INFO)
     # Kafka's default of one minute is too long at a terminal.
     config = {"default.api.timeout.ms": 15_000} | config
+    if no_merge:
+        options["merge"] = False
     topic = topics[0] if len(topics) == 1 else topics
     exporter = Exporter(topic, cluster_to_read(cluster, data, backup, at, options), config=config, **options)
 

@@ -118,7 +118,8 @@ def export(
     stores no bad record, and needs `dead_letters` to continue.
 
     Args:
-        topic: a name, a pattern in which `*` stands for any text, or a list of them. Patterns skip internal topics.
+        topic: a name, a pattern in which `*` stands for any text, or a list of them. Patterns skip internal topics,
+            also those of jobs and connectors.
         cluster: as in `scan`.
         to: a directory, a URL with `s3://`, `gs://`, `az://` or `abfss://`, or `NAMESPACE.TABLE` in a `catalog`.
         exclude: names or patterns of topics to leave out.
@@ -126,6 +127,8 @@ def export(
         partition_by: one or more columns whose values become folders, such as `["origin", "month(time)"]`. A column has
             text, integers or booleans, and at most 1,000 values. A time takes the unit `hour`, `day`, `month` or `year`
             in UTC, by default `day`, and adds a column such as `time_month`. The time of the record is "__timestamp".
+        original_values: also store each value as `__value`, and each decoded key as `__key_bytes`, so that
+            `headwater copy` can send the records back. The table keeps this option.
         overwrite: replace a local Parquet export instead of continuing it. Only for one topic, like `retype`.
         retype: first give the table the types that hold all its values, or those of `value_schema`, and repair its bad
             rows. Numbers and times only become text if `value_schema` says so, as in "code string, ...". This rewrites
@@ -135,10 +138,11 @@ def export(
         group: a consumer group that gets the offsets after each commit, so that lag monitors show the export. The table
             still decides where it continues, and a failed commit to the group is only logged.
         hold_retention: add the group to `retention.groups` of each topic, so that records only expire once they are
-            exported. This stays in effect when the export ends. The default group is named after `to`. Logs a warning
-            if the user may not change a topic, and on Apache Kafka, which lacks the setting.
+            exported. This stays in effect when the export ends. The default group is the one that the table has
+            held with, or else named after `to`. Logs a warning if the user may not change a topic, and on Apache
+            Kafka, which lacks the setting.
         commit_records: the maximum number of records in one commit; default: 2,000,000, or all for a new local table.
-        merge: merge small files into large ones.
+        merge: merge small files into large ones; default: only while following, and not in a Parquet directory.
         retention: delete each period of `partition_by` this long after its last day, and leave out records of such
             periods. At least "1d"; default: keep all.
         zstd_level: compression level, from 1 to 22.

@@ -37,13 +37,14 @@ class WriteOptions:
     exclude: str | Collection[str] = field(default=(), metadata=_NOT_FOR_SINKS)
     format: Format | None = None
     partition_by: str | Sequence[str] | None = None
+    original_values: bool = False
     overwrite: bool = field(default=False, metadata=_NOT_FOR_SINKS)
     retype: bool = field(default=False, metadata=_NOT_FOR_SINKS)
     dead_letters: str | None = field(default=None, metadata=_NOT_FOR_SINKS)
     group: str | None = None
     hold_retention: bool = field(default=False, metadata=_NOT_FOR_SINKS)
     commit_records: int | None = None
-    merge: bool = False
+    merge: bool | None = None
     retention: Duration | None = None
     zstd_level: int = 1
 
@@ -53,13 +54,14 @@ class ExportOptions(TableOptions, total=False):
     exclude: str | Collection[str]
     format: Format | None
     partition_by: str | Sequence[str] | None
+    original_values: bool
     overwrite: bool
     retype: bool
     dead_letters: str | None
     group: str | None
     hold_retention: bool
     commit_records: int | None
-    merge: bool
+    merge: bool | None
     retention: Duration | None
     zstd_level: int
 
@@ -93,6 +95,8 @@ class Settings:
     schemas: SchemaCache
     partitioning: Partitioning
     retention_seconds: float | None
+    # Whether the table is one of those in a folder or a namespace, whose options cannot suit each topic.
+    is_one_of_many: bool = False
 
     @staticmethod
     def of(cluster: ClusterOrFiles, to: Location, keywords: Mapping[str, Any]) -> Settings:

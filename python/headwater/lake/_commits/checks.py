@@ -6,7 +6,7 @@ from headwater._headwater import Loss
 from headwater._process.extras import require
 from headwater.errors import MisuseError
 from headwater.lake._options import Settings
-from headwater.lake._records.feed import Feed
+from headwater.lake._records.feed import Feed, check_topic
 from headwater.lake._records.plans import pin
 from headwater.lake._state.partitioning import Partitioning
 from headwater.lake._state.reading import Reading, check_unchanged
@@ -28,6 +28,18 @@ def check_same_rows(state: State, initial: State, partition_by: Partitioning) ->
             hint="pass the same `end` to add late records of its period, or export to a new table",
             arguments={"end": None},
         )
+
+
+def check_can_hold(stored: State, topic: str) -> None:
+    """Rejects a hold on records that a table will never read."""
+    check_topic(stored, topic)
+    for name, is_limited in [("partitions", stored.reading.partitions), ("end", stored.reading.times[1])]:
+        if is_limited:
+            raise MisuseError(
+                f"the table was created with `{name}`, so `hold_retention` would keep the other records forever",
+                hint="leave out `hold_retention`, or export the whole topic to a new table",
+                arguments={name: None, "hold_retention": None},
+            )
 
 
 def check_has_records(feed: Feed, table: Table) -> None:
@@ -71,6 +83,8 @@ def check_current_state(table: Table, first: State, settings: Settings) -> None:
             hint="leave it out; for an earlier state, use a scan with `current_state=True` and this `end`",
             arguments={"end": None, "current_state": None},
         )
+    if settings.write.original_values:
+        raise MisuseError("`original_values` needs a table with all records", arguments={"original_values": None})
     if settings.retention_seconds is not None:
         raise MisuseError("`retention` would delete rows that are still current", arguments={"retention": None})
     if first.partitioning.levels and not table.lists_files:

@@ -37,7 +37,7 @@ def merge(
 ) -> int:
     """Merges consecutive files under 64 MiB into files of up to 256 MiB, and returns how many it has replaced.
 
-    Needs no broker, and may run beside an exporter. Iceberg and Delta keep the old files for earlier versions.
+    Needs no broker, and may run beside an exporter. Iceberg and Delta keep the old files until their versions expire.
 
     Args:
         table: as `to` of `Exporter`.

@@ -29,7 +29,7 @@ from headwater.lake._progress import Progress
 from headwater.lake._records.bad_records import check_fits, naming_choices, warn_about_misfits
 from headwater.lake._records.column_warnings import warn_about_hidden_columns, warn_about_new_columns
 from headwater.lake._records.feed import Feed
-from headwater.lake._records.plans import Plans, fetching
+from headwater.lake._records.plans import Plans, ends_of, fetching, pin
 from headwater.lake._records.recognition import warn_if_decodable
 from headwater.lake._state.partitioning import Level, Partitioning
 from headwater.lake._state.state import State
@@ -58,10 +58,15 @@ class Transfer:
         warn_of_loss: Callable[[str], object] = warn_of_loss,
     ) -> None:
         self.progress = Progress()
-        self._settings = settings
+        # The group with which the table holds the retention of its topic. None until `claim` has succeeded.
+        self.hold: str | None = None
+        self.settings = settings
         self._send_dead_letters = send_dead_letters
         self._on_commit = on_commit
-        self._plans = Plans(topic, settings.cluster, settings.read, settings.schemas)
+        self._plans = Plans(
+            topic, settings.cluster, settings.read, settings.schemas, keeps_mixed=settings.is_one_of_many
+        )
+        self._plans.given = replace(self._plans.given, has_originals=settings.write.original_values)
         self._feed = Feed(
             self._plans, is_export=True, has_dead_letters=send_dead_letters is not None, warn_of_loss=warn_of_loss
         )
@@ -90,7 +95,7 @@ class Transfer:
 
     def next_options(self) -> WriteOptions:
         """Returns the options of the exporter's next run, which must not overwrite or retype the table again."""
-        return replace(self._settings.write, overwrite=self._must_overwrite, retype=self._course.must_retype)
+        return replace(self.settings.write, overwrite=self._must_overwrite, retype=self._course.must_retype)
 
     @property
     def records_max(self) -> int:
@@ -105,7 +110,7 @@ class Transfer:
 
     def open(self) -> Table:
         """Returns the table, which may not exist yet."""
-        settings = self._settings
+        settings = self.settings
         read = settings.read
         if self._table is None:
             with interruptible(), storage_errors():
@@ -115,6 +120,28 @@ class Transfer:
     def close(self) -> None:
         """Frees the memory and the connections of the table. The next `catch_up` opens it again."""
         self._table = None
+
+    def claim(self, default_group: str) -> None:
+        """Checks that the table reads the whole topic, and chooses its `hold`."""
+        self.close()
+        table = self.open()
+        stored = table.state
+        if stored and not (self._must_overwrite and table.can_overwrite):
+            checks.check_can_hold(stored, self._plans.topic)
+        earlier = stored.group if stored and stored.topic == self._plans.topic else None
+        self.hold = self.settings.write.group or earlier or default_group
+        if earlier not in (None, self.hold):
+            log.warning(
+                "the table no longer commits to the group `%s`, so remove that from `retention.groups`", earlier
+            )
+
+    def is_idle(self) -> bool:
+        """Returns whether `catch_up` would have nothing to do. Only asks the cluster."""
+        if not self._has_caught_up or self.settings.retention_seconds is not None:
+            return False
+        with interruptible():
+            plan = self._plans.plan(self._state.reading, self._state.position.checkpoint)
+            return pin(plan) == self._state.offsets == ends_of(plan) and not plan.losses
 
     def catch_up(self, *, is_following: bool) -> None:
         """Commits the records that exist now."""
@@ -131,7 +158,7 @@ class Transfer:
             self._maintain(table, is_following)
 
     def _overwrite(self, table: Table, is_following: bool) -> None:
-        if self._settings.read.start is None:
+        if self.settings.read.start is None:
             checks.check_has_records(self._feed, table)
         with table.overwriting() as new:
             self._run_round(new, is_following)
@@ -140,13 +167,15 @@ class Transfer:
 
     def _maintain(self, table: Table, is_following: bool) -> None:
         """Removes the expired periods, and merges small files."""
-        settings = self._settings
+        settings = self.settings
         day = self._expiry.first_day or date.today()
         if day != self._pruned_for:
             prune(table, self._expiry.first_day)
             self._pruned_for = day
-        if settings.write.merge or self._state.current:
-            only_similar = is_following or not settings.write.merge
+        # A stream on a Parquet directory would get the rows of merged files again.
+        merge = settings.write.merge
+        if merge or self._state.current or (merge is None and is_following and table.lists_files):
+            only_similar = is_following or not merge
             if merge_files(table, settings.encoding, only_similar=only_similar, has_warned=self._has_merged):
                 self._has_merged = True
 
@@ -177,7 +206,7 @@ class Transfer:
         sleep(0)
         try:
             if isinstance(step, decision.Retype):
-                retype(table, self._feed, self._state, step.ends, self._settings.encoding)
+                retype(table, self._feed, self._state, step.ends, self.settings.encoding)
                 return decision.Retyped()
             self._write(table, self._state, step)
             return decision.Committed()
@@ -192,7 +221,7 @@ class Transfer:
 
     def _begin_round(self, table: Table) -> decision.Loaded:
         """Loads the table, and does what a round only needs once."""
-        settings = self._settings
+        settings = self.settings
         if self._initial_state is None:
             self._initial_state = self._begin_run(table)
         if self._initial_state.current:
@@ -210,7 +239,7 @@ class Transfer:
 
     def _begin_run(self, table: Table) -> State:
         """Resolves the positions of the run, and returns the state of a new table."""
-        settings = self._settings
+        settings = self.settings
         stored = table.state
         is_following = self._course.is_following
         # All plans of a run read the same snapshot of a backup.
@@ -230,9 +259,9 @@ class Transfer:
         table.recover()
         stored = table.state
         state = stored or self._initial_state
-        checks.check_same_rows(state, self._initial_state, self._settings.partitioning)
+        checks.check_same_rows(state, self._initial_state, self.settings.partitioning)
         state, ends = self._feed.resume(state, table.gap, self._wanted, checks_compaction=checks_compaction)
-        self._state = state
+        self._state = state = replace(state, group=self.hold or state.group)
         self._accepted_gap = table.gap
         lag = sum(max(end - state.offsets[partition], 0) for partition, end in ends.items())
         self.progress = replace(self.progress, lag=lag, end_offsets=self._feed.end_offsets(state), uncommitted=0)
@@ -274,7 +303,7 @@ class Transfer:
         elif changed and after.schema.inference and records.value_schema and records.value_schema.names:
             log.info("value schema: %s", records.value_schema)
 
-        encoding = self._settings.encoding
+        encoding = self.settings.encoding
         first_day = self._expiry.first_day or date.min
         has_dead_letters = self._feed.has_dead_letters
         if after.current:
@@ -314,7 +343,7 @@ class Transfer:
         if after.current:
             checks.check_key_fields(before, after)
         if not table.state:
-            if self._settings.retention_seconds is not None:
+            if self.settings.retention_seconds is not None:
                 checks.check_has_periods(table, after)
             self._feed.warn_of_late_start(before)
         elif table.state.reading.has_had_rows and not (before.reading.value_format or self._has_reported_bytes):
@@ -369,7 +398,7 @@ def _batches(records: ExportPlan, *, with_records: bool) -> Iterator[TableRows]:
 def _needs_commit(table: Table, state: State) -> bool:
     """Returns whether a table needs a commit even if it gets no records."""
     if table.state:
-        return bool(table.gap) or table.state.position != state.position
+        return bool(table.gap) or (table.state.position, table.state.group) != (state.position, state.group)
     # If the options name inferred fields, the table can only be created when a record has them.
     partitions_by_field = any(source != state.record.timestamp for source in state.partitioning.sources)
     names_fields = state.reading.columns is not None or partitions_by_field

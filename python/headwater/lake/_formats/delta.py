@@ -428,7 +428,8 @@ class _DeltaTransaction(Transaction):
                 f"cannot remove files from the append-only table `{self._table.name}`",
                 hint="unset its property `delta.appendOnly`",
             )
-        unused = self._table.unused_files() if self._deletes_replaced and self._table.state else []
+        is_merge = state == self._table.state and any(file.replaces for file in files)
+        unused = self._table.unused_files() if (self._deletes_replaced or is_merge) and self._table.state else []
         rewritten = [file for file in files if file.replaces]
         if self._table.state and not (state.current or removed) and 0 < len(rewritten) < len(files):
             # All files of an entry must have the same `dataChange`, and streams must only get the new rows.

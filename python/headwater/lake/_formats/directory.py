@@ -84,6 +84,8 @@ class ParquetDirectory(Table):
         self.can_overwrite = isinstance(store, LocalStore)
         self._stored: bytes | None = None
         self._manifest = Manifest()
+        # The last manifest that was parsed, which takes long if it lists many files.
+        self._parsed: _Found | None = None
         # Where the loaded manifest is.
         self._folder: str | None = None
         # A killed writer may have left barrier files.
@@ -117,13 +119,17 @@ class ParquetDirectory(Table):
         found = []
         is_damaged = False
         for folder, stored in self._folders_with(MANIFEST):
+            if self._parsed and (self._parsed.folder, self._parsed.content) == (folder, stored):
+                found.append(self._parsed)
+                continue
             text = manifest_text(stored)
             if text is None:
                 is_damaged = True
                 continue
             manifest, state = manifest_from_text(text)
             if folder in (_manifest_folder(state), manifest.first_folder):
-                found.append(_Found(state, folder, stored, manifest))
+                self._parsed = _Found(state, folder, stored, manifest)
+                found.append(self._parsed)
         if is_damaged and not found:
             raise StorageError(f"the manifest of `{self.name}` is damaged", hint="export to a new table")
         return found

@@ -18,7 +18,6 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
-from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import IO, Any, cast
@@ -33,7 +32,7 @@ from pyiceberg.serializers import FromInputFile
 from pyiceberg.table import Table as PyIcebergTable
 from pyiceberg.table import update
 from pyiceberg.table.metadata import TableMetadata
-from pyiceberg.table.snapshots import Operation, ancestors_of
+from pyiceberg.table.snapshots import Operation
 from pyiceberg.utils.concurrent import ExecutorFactory
 
 from headwater._headwater import TableColumns
@@ -55,6 +54,7 @@ from headwater.lake._formats.iceberg_snapshots import (
     delete_unused_files,
     descends_from,
     expired_snapshots,
+    history,
     manifest_entry,
 )
 from headwater.lake._formats.layout import (
@@ -142,9 +142,8 @@ class IcebergTable(SharedTable):
 
     def _read_state(self, table: PyIcebergTable) -> tuple[State | None, bool]:
         """Returns the stored state, and whether its first commit is still to come."""
-        # Lazy, because pyiceberg searches all snapshots for each parent. Normally, the first one has a position.
-        history = partial(ancestors_of, table.current_snapshot(), table.metadata)
-        positions = (snapshot.summary[POSITION_PROPERTY] for snapshot in history() if snapshot.summary)
+        snapshots = history(table.metadata, table.current_snapshot())
+        positions = (snapshot.summary[POSITION_PROPERTY] for snapshot in snapshots if snapshot.summary)
         in_history = next(filter(None, positions), None)
         properties = table.properties
         if not (in_history or POSITION_PROPERTY in properties or count_rows(table)):
@@ -158,7 +157,7 @@ class IcebergTable(SharedTable):
         # A rollback keeps the newest columns, and the old files have no values for one whose type has changed.
         if current.value("retypings", int) != self.retypings:
             raise self.unsupported("it was rolled back to a snapshot in which a column had another type")
-        if not (in_history or descends_from(table, list(history()), last.value("snapshot_id", int))):
+        if not (in_history or descends_from(table, last.value("snapshot_id", int))):
             self.check_rows(count_rows(table), current.value("rows", int))
         return replace(state, position=Position.from_json(current)), False
 
@@ -225,13 +224,17 @@ class IcebergTable(SharedTable):
             return "it is partitioned by a column that was dropped, so another program must rewrite it first"
         return super().why_not_replaceable(file)
 
+    def is_own(self, path: str) -> bool:
+        """Returns whether an export has written this data file to a directory."""
+        assert self._table is not None
+        return is_own_data_path(str(self._table.metadata.table_uuid), path.removeprefix(f"{self.name}/"))
+
     def stored_files(self) -> tuple[Store, list[str]] | None:
         # A tag or a second branch asks to keep the files of its snapshot.
         if not (self._table and isinstance(self.catalog, DirectoryCatalog)) or len(self._table.metadata.refs) > 1:
             return None
         store = self.catalog.store
-        table_id = str(self._table.metadata.table_uuid)
-        return store, [path for path in store.paths() if is_own_data_path(table_id, path)]
+        return store, list(filter(self.is_own, store.paths()))
 
     def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
         if isinstance(self.catalog, DirectoryCatalog):
@@ -353,7 +356,9 @@ class _IcebergTransaction(Transaction):
             transaction.set_properties({STATE_PROPERTY: state.to_text()})
         before = table.metadata
         self._apply(transaction._updates, transaction._requirements)
-        if self._deletes_replaced and table.properties.get("gc.enabled", "true").lower() != "false":
+        # A catalog leaves the expiry of other tables to its own maintenance, which a directory lacks.
+        cleans_up = self._deletes_replaced or isinstance(self._catalog, DirectoryCatalog)
+        if cleans_up and table.properties.get("gc.enabled", "true").lower() != "false":
             self._clean_up(before)
 
     def _apply(self, updates: tuple[Any, ...], requirements: tuple[Any, ...] = ()) -> None:
@@ -383,13 +388,13 @@ class _IcebergTransaction(Transaction):
         """Removes old snapshots and their files, if the export may. The commit is complete without this."""
         table = self._loaded
         try:
-            if expired := expired_snapshots(table.metadata, KEPT_SECONDS):
+            if self._deletes_replaced and (expired := expired_snapshots(table.metadata, KEPT_SECONDS)):
                 # Require an unchanged head, because someone could be rolling the table back to one of them.
                 head = {"ref": "main", "snapshot-id": table.metadata.current_snapshot_id}
                 removal = update.RemoveSnapshotsUpdate.model_validate({"snapshot-ids": expired})
                 self._apply((removal,), (update.AssertRefSnapshotId.model_validate(head),))
             with self._table.errors("delete files of"):
-                delete_unused_files(table, before)
+                delete_unused_files(table, before, lambda path: self._deletes_replaced or self._table.is_own(path))
         except StorageError as error:
             if not error.retriable:
                 hint = (

@@ -24,11 +24,14 @@ from pyiceberg.table.update import (
 from headwater.errors import MisuseError
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.iceberg_files import Buckets, TableFileIO
+from headwater.lake._formats.iceberg_snapshots import expired_snapshots
 from headwater.lake._stores.bucket import BucketStore
 from headwater.lake._stores.store import StorageOptions, Store
+from headwater.lake._tables.table import KEPT_SECONDS
 
 HINT = "metadata/version-hint.text"
-# Every version lists all snapshots, so an unlimited history would make each commit slower than the last.
+# Every version lists all snapshots, so an unlimited history would make each commit slower than the last. Further
+# ones only stay for `KEPT_SECONDS`, or as long as the properties of the table say.
 SNAPSHOTS_MAX = 100
 
 
@@ -74,7 +77,6 @@ class DirectoryCatalog(NoopCatalog):
     def commit_table(
         self, table: Table, requirements: tuple[TableRequirement, ...], updates: tuple[TableUpdate, ...]
     ) -> CommitTableResponse:
-        named = {reference.snapshot_id for reference in self._metadata.refs.values()}
         added = sum(isinstance(update, AddSnapshotUpdate) for update in updates)
         kept = max(SNAPSHOTS_MAX - added, 1)
         removed: set[int] = set()
@@ -82,7 +84,7 @@ class DirectoryCatalog(NoopCatalog):
             if isinstance(update, RemoveSnapshotsUpdate):
                 removed.update(update.snapshot_ids)
         oldest = {snapshot.snapshot_id for snapshot in self._metadata.snapshots[:-kept]}
-        if expired := oldest - named - removed:
+        if expired := oldest.intersection(expired_snapshots(self._metadata, KEPT_SECONDS)) - removed:
             updates += (RemoveSnapshotsUpdate.model_validate({"snapshot-ids": sorted(expired)}),)
         previous = self._location() if self._version else None
         metadata = update_table_metadata(self._metadata, updates, metadata_location=previous)

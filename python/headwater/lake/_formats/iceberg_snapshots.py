@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import pairwise
 from typing import Any
@@ -14,7 +14,7 @@ from pyiceberg.conversions import to_bytes
 from pyiceberg.table import Table as PyIcebergTable
 from pyiceberg.table import Transaction
 from pyiceberg.table.metadata import TableMetadata
-from pyiceberg.table.snapshots import Operation, Snapshot, Summary, ancestors_of
+from pyiceberg.table.snapshots import Operation, Snapshot, Summary
 from pyiceberg.table.update.snapshot import _OverwriteFiles
 from pyiceberg.typedef import EMPTY_DICT, Record
 
@@ -43,23 +43,32 @@ class Removal(_OverwriteFiles):
         return Summary(self._stored_operation, **super()._summary(snapshot_properties).additional_properties)
 
 
-def descends_from(table: PyIcebergTable, history: list[Snapshot], snapshot_id: int) -> bool:
+def history(metadata: TableMetadata, snapshot: Snapshot | None) -> Iterator[Snapshot]:
+    """Yields a snapshot and its ancestors. pyiceberg would search all snapshots for each parent."""
+    by_id: dict[int | None, Snapshot] = {each.snapshot_id: each for each in metadata.snapshots}
+    while snapshot:
+        yield snapshot
+        snapshot = by_id.get(snapshot.parent_snapshot_id)
+
+
+def descends_from(table: PyIcebergTable, snapshot_id: int) -> bool:
     """Returns whether the current snapshot certainly descends from one that has expired."""
-    if not history:
+    snapshots = list(history(table.metadata, table.current_snapshot()))
+    if not snapshots:
         return False
-    writers = (each.added_snapshot_id for each in history[-1].manifests(table.io))
-    return snapshot_id == history[-1].parent_snapshot_id or snapshot_id in writers
+    writers = (each.added_snapshot_id for each in snapshots[-1].manifests(table.io))
+    return snapshot_id == snapshots[-1].parent_snapshot_id or snapshot_id in writers
 
 
 def expired_snapshots(metadata: TableMetadata, default_seconds: int) -> list[int]:
     """Returns the snapshots that were replaced longer ago than the table keeps them. Skips those of other branches."""
     kept_ms = int(metadata.properties.get("history.expire.max-snapshot-age-ms", 1000 * default_seconds))
     kept_min = max(int(metadata.properties.get("history.expire.min-snapshots-to-keep", 1)), 1)
-    main = {each.snapshot_id for each in ancestors_of(metadata.current_snapshot(), metadata)}
+    main = {each.snapshot_id for each in history(metadata, metadata.current_snapshot())}
     named = {reference.snapshot_id for reference in metadata.refs.values()}
     for name, reference in metadata.refs.items():
         if name != "main" and reference.snapshot_ref_type == "branch":
-            named |= {each.snapshot_id for each in ancestors_of(metadata.snapshot_by_name(name), metadata)}
+            named |= {each.snapshot_id for each in history(metadata, metadata.snapshot_by_name(name))}
     own = [
         each
         for each in metadata.snapshots
@@ -71,31 +80,30 @@ def expired_snapshots(metadata: TableMetadata, default_seconds: int) -> list[int
     return [one.snapshot_id for one, later in pairs if later.timestamp_ms < limit and one.snapshot_id not in named]
 
 
-def delete_unused_files(table: PyIcebergTable, before: TableMetadata) -> None:
-    """Deletes the files that only those snapshots list which the last commit has removed."""
+def delete_unused_files(table: PyIcebergTable, before: TableMetadata, may_delete: Callable[[str], bool]) -> None:
+    """Deletes the files that only those snapshots list which the last commit has removed. Asks about data files."""
 
-    def paths(snapshots: list[Snapshot]) -> set[str]:
-        manifests: dict[str, manifest.ManifestFile] = {}
-        for snapshot in snapshots:
-            manifests |= {each.manifest_path: each for each in snapshot.manifests(table.io)}
-        found = {snapshot.manifest_list for snapshot in snapshots}
-        for path, each in manifests.items():
-            found.add(path)
-            found.update(entry.data_file.file_path for entry in each.fetch_manifest_entry(table.io))
-        return found
+    def manifests(snapshots: list[Snapshot]) -> dict[str, manifest.ManifestFile]:
+        return {each.manifest_path: each for snapshot in snapshots for each in snapshot.manifests(table.io)}
+
+    def data_files(listing: Iterable[manifest.ManifestFile]) -> set[str]:
+        return {entry.data_file.file_path for each in listing for entry in each.fetch_manifest_entry(table.io)}
 
     kept = {snapshot.snapshot_id: snapshot for snapshot in table.metadata.snapshots}
     removed = [snapshot for snapshot in before.snapshots if snapshot.snapshot_id not in kept]
-    if removed:
-        # A snapshot inside the history of the newest one has only the files of its parent, and newer ones.
-        newest, *between = ancestors_of(table.current_snapshot(), table.metadata)
-        skipped = {each.snapshot_id for each in between[:-1]}
-        roots = [newest, *(each for id, each in kept.items() if id not in skipped)]
-        # Another exporter may be deleting the same files.
-        with suppress(FileNotFoundError):
-            for path in paths(removed) - paths(roots):
-                with suppress(FileNotFoundError):
-                    table.io.delete(path)
+    if not removed:
+        return
+    # A snapshot inside the history of the newest one has only the files of its parent, and newer ones.
+    newest, *between = history(table.metadata, table.current_snapshot())
+    skipped = {each.snapshot_id for each in between[:-1]}
+    # Another exporter may be deleting the same files.
+    with suppress(FileNotFoundError):
+        used = manifests([newest, *(each for id, each in kept.items() if id not in skipped)])
+        unused = {path: each for path, each in manifests(removed).items() if path not in used}
+        files = data_files(unused.values()) - data_files(used.values()) if unused else set()
+        for path in [*filter(may_delete, files), *unused, *(snapshot.manifest_list for snapshot in removed)]:
+            with suppress(FileNotFoundError):
+                table.io.delete(path)
 
 
 def count_rows(table: PyIcebergTable) -> int:

@@ -63,7 +63,7 @@ def manifest_from_text(text: str) -> tuple[Manifest, State]:
     manifest = Manifest(
         commit=stored.value("commit", int),
         files={file.path: file for file in files},
-        order_id=stored.value("order_id", str) if "order_id" in stored.fields else None,
+        order_id=stored.added("order_id", str),
         staged=stored.by_name("staged", str),
         replaced=stored.array("replaced", str),
         moves_rows=stored.value("moves_rows", bool),

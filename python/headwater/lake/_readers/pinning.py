@@ -10,6 +10,7 @@ The topic fills no other gap, because rows that have expired or were deleted mus
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from posixpath import dirname
@@ -19,8 +20,10 @@ from headwater._clients.read_options import ReadOptions
 from headwater._clients.types import Offsets
 from headwater._display.notebook import note_once
 from headwater._headwater import ExportPlan, Loss
+from headwater._runtime.checkpoints import warn_of_loss
 from headwater._sources.pushdown import intersect
 from headwater.errors import BrokerError, CorruptRecordError, MisuseError, StorageError
+from headwater.lake._errors import FileChangedError
 from headwater.lake._messages import warn
 from headwater.lake._readers.pinned_files import lowest_values
 from headwater.lake._readers.selection import Bound, Selection
@@ -30,7 +33,7 @@ from headwater.lake._records.feed import Feed, overlap
 from headwater.lake._records.plans import Plans, ends_of
 from headwater.lake._state.state import Flaw, Position, State
 from headwater.lake._tables.stored_rows import report_missing
-from headwater.lake._tables.table import DataFile
+from headwater.lake._tables.table import CONFLICTS_MAX, DataFile
 
 
 @dataclass(frozen=True, kw_only=True, repr=False)
@@ -45,6 +48,9 @@ def pin_rows(plans: Plans, partitions: Sequence[int] | None, *, for_copy: bool) 
 
     A copy needs every record and none of their fields. So for it, missing rows are a loss, and bad values are fine.
     """
+    for _ in range(CONFLICTS_MAX):
+        with suppress(FileChangedError):
+            return _Pinning(plans, partitions, for_copy).snapshot()
     return _Pinning(plans, partitions, for_copy).snapshot()
 
 
@@ -73,13 +79,17 @@ class _Pinning:
             deleted = DeletedTopicOptions(**vars(options), table_end=state.position.checkpoint)
             plans = Plans(state.topic, plans.cluster, deleted)
             self._bounds = plans.bounds()
-        self._feed = Feed(plans)
+        self._feed = Feed(plans, warn_of_loss=self._warn_of_loss)
         self._feed.accept([loss for loss in self._bounds.losses if loss.kind != "deleted"])
         self._selection = self._select(partitions)
         held = self._bounds.ranges
         wanted = {at: self._selection.offsets(at) for at in state.offsets if at in held}
         # The first offset that the scan can get from the topic, in each of its partitions that the table has.
         self._starts = {at: max(held[at][0], offsets.start) for at, offsets in wanted.items() if offsets}
+
+    def _warn_of_loss(self, message: str) -> None:
+        self._address.check_not_overtaken(self._stored)
+        warn_of_loss(message)
 
     def snapshot(self) -> Snapshot:
         table = self._table
@@ -95,13 +105,14 @@ class _Pinning:
         self._check_start(state, files)
         state = self._with_first_offsets(state, files)
         self._report_left_out(state, files)
-        state, ends = self._feed.resume(state, table.gap, selection.offsets, checks_compaction=True)
-        # Raises an error if the table lacks a column that the bounds need.
-        needed_fields(state.columns, selection.columns)
-        plans, whole = self._read_topic(state, ends)
-        if not self._for_copy:
-            self._check_values(state, whole, plans)
-        elif Flaw.REPEATED_OFFSETS in whole.flaws:
+        with self._address.explaining_losses(self._stored):
+            state, ends = self._feed.resume(state, table.gap, selection.offsets, checks_compaction=True)
+            # Raises an error if the table lacks a column that the bounds need.
+            needed_fields(state.columns, selection.columns)
+            plans, whole = self._read_topic(state, ends)
+            if not self._for_copy:
+                self._check_values(state, whole, plans)
+        if self._for_copy and Flaw.REPEATED_OFFSETS in whole.flaws:
             raise MisuseError(
                 f"the topic of `{table.name}` was recreated or truncated, so its offsets do not order the records",
                 hint="select and sort its rows with SQL, and send them with `send_arrow`",

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from headwater._headwater import Plan, TableColumns
 from headwater._sources.pushdown import Where
 from headwater._sources.source import TopicSource
-from headwater.errors import MisuseError
+from headwater.errors import DataLossError, MisuseError
+from headwater.lake._errors import FileChangedError
 from headwater.lake._formats.detection import open_existing
 from headwater.lake._readers.selection import Selection
 from headwater.lake._state.state import State, only
@@ -33,6 +35,21 @@ class TableAddress:
     def table(self) -> Table:
         self.loaded = self.loaded or self.newest()
         return self.loaded
+
+    def check_not_overtaken(self, stored: State) -> None:
+        """Raises a `FileChangedError` if an export has advanced since, so that the table may have what seems lost."""
+        newest = self.newest().state
+        if newest and newest.offsets != stored.offsets:
+            problem = "records have moved from the topic to its table after the scan began"
+            raise FileChangedError(problem, hint="scan again") from None
+
+    @contextmanager
+    def explaining_losses(self, stored: State) -> Iterator[None]:
+        try:
+            yield
+        except DataLossError:
+            self.check_not_overtaken(stored)
+            raise
 
     def __reduce__(self) -> tuple[Any, ...]:
         return TableAddress, (self.location, self.catalog, self.storage_options)

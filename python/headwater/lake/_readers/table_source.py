@@ -127,7 +127,8 @@ class TableSource(ProjectedSource):
     def _projection(self, chosen: Sequence[str] | None) -> Projection:
         whole = self._rows.whole
         schema = pa.schema(self._fields)
-        names = [name for name in whole.fields.names if name != ACTION or name in (whole.reading.columns or ())]
+        on_request = {ACTION, *(whole.reading.original_columns if whole.reading.has_fields else ())}
+        names = [name for name in whole.fields.names if name not in on_request or name in (whole.reading.columns or ())]
         if self._derived_columns:
             schema = schema.append(pa.field(TOMBSTONE, pa.bool_()))
         if whole.reading.columns is None:
@@ -161,13 +162,17 @@ class TableSource(ProjectedSource):
                 meter.update(done, total)
                 yield selection.apply(rows)
 
+    def _tail(self) -> Iterator[TableRows]:
+        with self._rows.address.explaining_losses(self._rows.stored):
+            yield from self._rows.tail.source.batches()
+
     def batches(self, expected_rows: int | None = None) -> Iterator[pa.RecordBatch]:
         whole = self._rows.whole
         needed = needed_fields(self._fields, self._source_columns(self.projection) or whole.fields.names[:1])
         stored = self._history(self._rows.selection, [name for name in needed.names if name in whole.fields.names])
         derives_tombstones = TOMBSTONE in self.projection.sources and self._derived_columns
         head = self._rows.head.source.batches() if self._rows.head else ()
-        for batch in chain(head, map(TableRows, stored), self._rows.tail.source.batches()):
+        for batch in chain(head, map(TableRows, stored), self._tail()):
             rows = pa.record_batch(batch.convert(needed, (whole.record.topic, whole.topic)))
             rows = _with_header_lists(rows, whole.record.headers)
             if derives_tombstones:
@@ -238,7 +243,8 @@ class TableSource(ProjectedSource):
         return TableSource(rows, self._view, projection)
 
     def count(self) -> int:
-        from_topic = sum(part.source.count() for part in (self._rows.head, self._rows.tail) if part)
+        with self._rows.address.explaining_losses(self._rows.stored):
+            from_topic = sum(part.source.count() for part in (self._rows.head, self._rows.tail) if part)
         if self._rows.selection.columns:
             return sum(map(len, self._history(self._rows.selection, []))) + from_topic
         return sum(file.rows for file in self._rows.files) + from_topic

@@ -13,9 +13,7 @@ from headwater.lake._records.plans import fetching
 from headwater.lake._state.reading import Unchosen
 from headwater.lake._state.state import State
 
-# How the reason of a bad row begins if its record was decoded. See `types/problems.rs` in `headwater-arrow`.
-_FIELD_PROBLEM = "field `"
-# What precedes the value in such a reason.
+# What precedes the value in the reason of a bad row.
 _BEFORE_VALUE = ", got "
 _ARGUMENTS = {"bad_rows": "column", **dict.fromkeys(["dead_letters", "value_schema", "key_schema", "columns"])}
 _RETYPE_HINT = (
@@ -49,9 +47,9 @@ def first_misfit(records: ExportPlan, state: State) -> str | None:
         return None
     with fetching(records):
         for rows in records.batches(with_records=True):
-            for partition, offset, *_, reason in rows.split_bad()[1]:
-                if reason.startswith(_FIELD_PROBLEM):
-                    return f"{state.topic}-{partition}: the record at offset {offset} does not fit the table: {reason}"
+            if misfit := rows.first_misfit():
+                partition, offset, reason = misfit
+                return f"{state.topic}-{partition}: the record at offset {offset} does not fit the table: {reason}"
     return None
 
 

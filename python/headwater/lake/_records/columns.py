@@ -44,6 +44,7 @@ def columns_to_read(state: State) -> list[str]:
     """Returns the chosen columns, and those with which the records can be applied to a table."""
     record = state.record
     columns = _default_columns(state) if state.reading.columns is None else _chosen_columns(state)
+    columns += state.reading.original_columns
     identity = [record.key, record.partition, record.offset]
     if state.has_keys:
         columns += [*identity, record.timestamp, ACTION]

@@ -100,10 +100,7 @@ class Feed:
 
     def reading(self, state: State) -> Reading:
         """Returns how the next records of a table are read. Raises a `MisuseError` if the options conflict with it."""
-        if state.topic != self.plans.topic:
-            raise MisuseError(
-                f"the table follows the topic `{state.topic}`, not `{self.plans.topic}`", hint="export to a new table"
-            )
+        check_topic(state, self.plans.topic)
         check_unchanged("current_state", state.has_keys, self.plans.options.current_state)
         return state.reading.continued(self.plans.given)
 
@@ -207,6 +204,11 @@ class Feed:
             raise OffsetError(f"the topic `{state.topic}` was recreated while it was read", retriable=True)
         self.accept(records.losses, state)
         return records
+
+
+def check_topic(state: State, topic: str) -> None:
+    if state.topic != topic:
+        raise MisuseError(f"the table follows the topic `{state.topic}`, not `{topic}`", hint="export to a new table")
 
 
 def types_of(records: ExportPlan, state: State, *, has_offsets: bool) -> columns.RecordTypes:

@@ -19,14 +19,26 @@ TIME_MS_MAX = 1 << 42
 
 
 class Plans:
-    """Creates the plans of one run. `schemas` is a cache that they use in place of `schema_registry`."""
+    """Creates the plans of one run.
+
+    Args:
+        schemas: a cache that they use in place of `schema_registry`.
+        keeps_mixed: whether a mixture of JSON and other values is left undecoded, instead of being an error.
+    """
 
     def __init__(
-        self, topic: str, cluster: ClusterOrFiles, options: ReadOptions, schemas: SchemaCache | None = None
+        self,
+        topic: str,
+        cluster: ClusterOrFiles,
+        options: ReadOptions,
+        schemas: SchemaCache | None = None,
+        *,
+        keeps_mixed: bool = False,
     ) -> None:
         self.topic = topic
         self.cluster = cluster
         self.options = options
+        self.keeps_mixed = keeps_mixed
         self._schemas = schemas
         # The client settings can also name a registry.
         has_registry = options.schema_registry is not None or (

@@ -26,7 +26,7 @@ def recognized(plans: Plans, reading: Reading, start: Any, end: Any, *, has_keys
         asked = replace(asked, envelope=None)
     plan = plans.plan(asked, start, end)
     with fetching(plan):
-        found = (plan.changes() if has_keys else plan).recognize()
+        found = (plan.changes() if has_keys else plan).recognize(keeps_mixed=plans.keeps_mixed)
     if found.description:
         log.info("reading %s as %s", plans.topic, found.description)
 

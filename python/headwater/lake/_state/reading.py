@@ -94,6 +94,8 @@ class Reading:
     bad_rows: str | Unchosen | None = None
     columns: tuple[str, ...] | None = None
     include_metadata: bool | None = None
+    # Whether a decoded table also has the bytes of its keys and values.
+    has_originals: bool = False
     partitions: tuple[int, ...] | None = None
     isolation_level: str | None = None
     # The table only has records from the first time up to the second, in ms.
@@ -136,9 +138,16 @@ class Reading:
         return self.is_decoded and (self.value_schema is None or is_partial(str(self.value_schema)))
 
     @property
+    def original_columns(self) -> list[str]:
+        """The columns that `original_values` adds."""
+        if not (self.has_originals and self.is_decoded):
+            return []
+        return [DECODED.value] if self.key_format in (None, "bytes") else [DECODED.value, "__key_bytes"]
+
+    @property
     def leaves_out_fields(self) -> bool:
         """Whether the bytes of a bad key or value would show the fields that `columns` does not select."""
-        names = {*(self.columns or ())}
+        names = {*(self.columns or ()), *self.original_columns}
         of_key = {name for name in names if name.startswith(f"{DECODED.key}.")}
         of_value = names - of_key - {*OPTIONAL_COLUMNS, *KEY_ERRORS}
         has_whole_key = names & {DECODED.key, "__key_bytes", KEY_ERRORS[1]}
@@ -161,7 +170,11 @@ class Reading:
         return self._taking(given, _FORMATS)
 
     def with_changes_of(self, given: Reading) -> Reading:
-        return replace(self._taking(given, _CHANGEABLE), needs_registry=given.needs_registry or self.needs_registry)
+        return replace(
+            self._taking(given, _CHANGEABLE),
+            needs_registry=given.needs_registry or self.needs_registry,
+            has_originals=given.has_originals or self.has_originals,
+        )
 
     def continued(self, given: Reading) -> Reading:
         """Returns how a run with the `given` options reads the next records. Raises a `MisuseError` at a conflict."""
@@ -223,7 +236,7 @@ class Reading:
             "start_ms": self.times[0],
             "end_ms": self.times[1],
             "provisional": not self.has_had_rows,
-        }
+        } | ({"originals": True} if self.has_originals else {})
 
     @staticmethod
     def from_json(stored: Document) -> Reading:
@@ -246,6 +259,7 @@ class Reading:
             bad_rows=Unchosen.BAD_ROWS if bad_rows == Unchosen.BAD_ROWS.value else bad_rows,
             columns=stored.optional_array("selection", str),
             include_metadata=stored.optional("metadata", bool),
+            has_originals=bool(stored.added("originals", bool)),
             partitions=stored.optional_array("partitions", int),
             isolation_level=stored.optional("isolation", str),
             times=(stored.optional("start_ms", int), stored.optional("end_ms", int)),

@@ -205,6 +205,8 @@ class State:
     current: Current | None = None
     # Where the table begins in the partitions in which that is not 0. None if an earlier format has not stored it.
     first_offsets: dict[int, int] | None = field(default_factory=dict)
+    # The group with which the table has last held the retention of its topic.
+    group: str | None = None
 
     @property
     def offsets(self) -> dict[int, int]:
@@ -311,7 +313,7 @@ class State:
             "partitioning": self.partitioning.to_json(),
             "flaws": sorted(flaw.value for flaw in self.flaws),
             "current_state": self.current.to_json() if self.current else None,
-        }
+        } | ({"group": self.group} if self.group else {})
 
     @staticmethod
     def from_json(stored: Document) -> State:
@@ -329,4 +331,5 @@ class State:
             flaws=flaws,
             current=None if stored.is_null("current_state") else Current.from_json(stored.group("current_state")),
             first_offsets=None if stored.is_null("first_offsets") else stored.by_partition("first_offsets", int),
+            group=stored.added("group", str),
         )

@@ -13,14 +13,15 @@ from typing import IO, TypeVar, cast
 
 from headwater._headwater import BucketClient
 from headwater._runtime.waits import waiting
+from headwater._runtime.worker import backoff_seconds
 from headwater.errors import StorageError
 from headwater.lake._errors import ConflictError
 from headwater.lake._stores.store import SLOW_SECONDS, StorageOptions, Store
 
 # The least that one request to a bucket reads. It covers the footer of a large file, and the whole of a small one.
 READ_BYTES_MIN = 1 << 20
-# The pauses between the attempts of a request to a bucket.
-RETRY_SECONDS = (0.1, 0.5, 2, 4)
+# How often a request is repeated. With the pauses, that takes about six seconds.
+RETRIES_MAX = 5
 T = TypeVar("T")
 
 
@@ -67,7 +68,7 @@ class BucketStore(Store):
         self._client = BucketClient(self.location, storage_options)
 
     def _call(self, request: Callable[..., T], path: str, *arguments: object) -> T:
-        pauses = list(RETRY_SECONDS)
+        failures = 0
         with waiting(f"`{self.location}/{path}`", after=SLOW_SECONDS):
             while True:
                 try:
@@ -75,9 +76,10 @@ class BucketStore(Store):
                 except FileExistsError:
                     raise ConflictError from None
                 except StorageError as error:
-                    if not (error.retriable and pauses):
+                    if not (error.retriable and failures < RETRIES_MAX):
                         raise
-                time.sleep(pauses.pop(0))
+                time.sleep(backoff_seconds(failures))
+                failures += 1
 
     def _download(self, path: str, start: int = 0, end: int | None = None) -> tuple[bytes, int, str]:
         return self._call(self._client.download, path, start, end)

@@ -34,7 +34,7 @@ STATE_PROPERTY = "headwater.state"
 EPOCH = date(1970, 1, 1)
 # A writer gives up after this many conflicts in a row.
 CONFLICTS_MAX = 20
-# How long Iceberg and Delta keep the replaced files of a current state for running queries, unless a property says so.
+# How long Iceberg and Delta keep replaced files at least, for running queries, unless a property says so.
 KEPT_SECONDS = 600
 
 

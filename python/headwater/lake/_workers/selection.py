@@ -6,6 +6,7 @@ from collections.abc import Collection
 
 from headwater._clients.types import Offsets
 from headwater._headwater import BackupSnapshot, selected_topics, topic_ends, topic_names
+from headwater._runtime.topics import without_private_topics
 from headwater.errors import BrokerError, HeadwaterError, MisuseError
 from headwater.lake._messages import log
 from headwater.lake._options import ORDER_HINT, Settings
@@ -66,10 +67,15 @@ class Selection:
         cluster = settings.cluster
         read = settings.read
         existing: list[str] = []
-        if self.patterns:
-            is_snapshot = isinstance(cluster, BackupSnapshot)
-            existing = cluster.topics if is_snapshot else topic_names(cluster, read.config, read.isolation_level)
-        names = selected_topics(existing, self.include, self.exclude) if self.has_many else self.include
+        if self.patterns and isinstance(cluster, BackupSnapshot):
+            existing = list(cluster.topics)
+        elif self.patterns:
+            existing = topic_names(cluster, read.config, read.isolation_level)
+        names = (
+            selected_topics(without_private_topics(existing), self.include, self.exclude)
+            if self.has_many
+            else self.include
+        )
         if settings.is_offline:
             return dict.fromkeys(names)
         found: dict[str, Offsets | Exception | None] = {}

@@ -22,7 +22,10 @@ FAILED_RETRY_SECONDS = 60.0
 
 
 class Round(Worker):
-    """Commits the records that a topic has now, and ends. The `Topic` decides about retries."""
+    """Commits the records that a topic has now, and ends. The `Topic` decides about retries.
+
+    A first round only claims the table, so that every topic is held soon, however long the others take to export.
+    """
 
     def __init__(self, topic: Topic, on_end: Callable[[], object]) -> None:
         super().__init__(topic.name, log, retries=0)
@@ -37,8 +40,11 @@ class Round(Worker):
     def attempt(self) -> None:
         if not self._topic.is_alone:
             name_topic_in_messages(self.name)
-        self._topic.transfer.catch_up(is_following=self.is_following)
-        self.is_complete = True
+        if group := self._topic.unclaimed_group:
+            self._topic.transfer.claim(group)
+        else:
+            self._topic.transfer.catch_up(is_following=self.is_following)
+            self.is_complete = True
         self.stop()
 
     def close(self) -> None:
@@ -58,9 +64,9 @@ class Topic:
         has_failed: whether waiting is unlikely to fix `error`.
     """
 
-    def __init__(self, name: str, transfer: Transfer, retries: int | None, *, is_alone: bool) -> None:
+    def __init__(self, name: str, transfer: Transfer, retries: int | None, default_group: str | None) -> None:
         self.name = name
-        self.is_alone = is_alone
+        self.is_alone = not transfer.settings.is_one_of_many
         self.transfer = transfer
         self.topic_id: str | None = None
         self.ends: Offsets | None = None
@@ -70,12 +76,18 @@ class Topic:
         self.error: BaseException | None = None
         self.has_failed = False
         self._retries = retries
+        self._default_group = default_group
         self._lookup_error: Exception | None = None
         # What `ends` was before the last complete round.
         self._exported_ends: Offsets | None = None
         self._failures = 0
         self._commits_at_failure = 0
         self._retry_at = -math.inf
+
+    @property
+    def unclaimed_group(self) -> str | None:
+        """The default group, while the table has yet to take its hold on the retention."""
+        return self._default_group if self.transfer.settings.write.hold_retention and not self.transfer.hold else None
 
     def note_ends(self, found: Offsets | Exception) -> None:
         """Takes the result of a lookup."""
@@ -97,10 +109,10 @@ class Topic:
         """Returns when the next round should begin."""
         if self.round or not (self.goals or is_following):
             return math.inf
-        if self.goals or self.error:
+        if self.goals or self.error or self.transfer.progress.lag is None:
             return self._retry_at
         if self.ends is not None and self.ends == self._exported_ends:
-            return self.began_at + MAINTENANCE_SECONDS
+            return self.began_at + MAINTENANCE_SECONDS if self.transfer.settings.retention_seconds else math.inf
         if (self._lag() or 0) >= self.transfer.records_max:
             return self.began_at
         return self.began_at + commit_seconds

@@ -1,6 +1,6 @@
 """One run of an exporter, for one topic or for many.
 
-    look up the topics and their ends ─► hold their retention ─► a `Round` for each that is due ─► commit to the group
+    look up the topics and their ends ─► a `Round` for each that is due ─► hold their retention, commit to the group
 
 The lookup takes a few requests for all topics together, so a topic without new records needs no thread, connection or
 open table, and its cost does not depend on its table. All rounds share the connections to the cluster.
@@ -151,9 +151,9 @@ class ExportWorker(Worker):
                 lake, catalog = open_lake(settings.to, settings.write.format, read.catalog, read.storage_options)
                 cluster = pinned(settings.cluster, read.storage_options)
                 settings = replace(settings, cluster=cluster, to=lake, read=replace(read, catalog=catalog))
-            else:
-                self._only = self._add_topic(settings, self.name)
             self._groups = Groups(self._settings, settings.cluster, expects_more=bool(self._selection.patterns))
+        if not self._selection.has_many:
+            self._only = self._add_topic(settings, self.name)
         return settings
 
     def _update(self, shared: Settings) -> float:
@@ -205,13 +205,13 @@ class ExportWorker(Worker):
                 topic.note_ends(ends)
 
     def _add_topic(self, settings: Settings, name: str) -> Topic:
-        has_many = self._selection.has_many
-        if has_many:
+        assert self._groups is not None
+        if self._selection.has_many:
             table = table_of_topic(settings.to, name, in_catalog=settings.read.catalog is not None)
-            settings = replace(settings, to=table)
+            settings = replace(settings, to=table, is_one_of_many=True)
         send_dead_letters = self._dead_letters.send if self._dead_letters else None
         transfer = Transfer(name, settings, send_dead_letters, self._changed.set)
-        self._topics[name] = Topic(name, transfer, self.retries, is_alone=not has_many)
+        self._topics[name] = Topic(name, transfer, self.retries, self._groups.default_name)
         return self._topics[name]
 
     def _retire(self, topic: Topic) -> None:

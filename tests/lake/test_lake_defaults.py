@@ -1,0 +1,210 @@
+"""An export that runs for a long time on its defaults."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import headwater
+import pytest
+from deltalake import DeltaTable
+from headwater import connect, lake, streams
+from headwater._runtime.topics import without_private_topics
+from headwater.errors import CorruptRecordError, DataLossError, MisuseError
+from headwater.lake._commits.merge import SIMILAR_FILES_MIN
+from headwater.lake._formats.directory import ParquetDirectory
+from headwater.lake._records.feed import Feed
+from headwater.lake._workers.selection import Selection
+from support.lakes import Lake
+from support.waiting import until
+
+
+def holders(table: Lake) -> list[str]:
+    listed = headwater.Admin(table.target).describe_topic_config(table.topic)["retention.groups"].value
+    return list(filter(None, (listed or "").split(",")))
+
+
+def counting(monkeypatch: pytest.MonkeyPatch, owner: Any, name: str) -> list[None]:
+    calls: list[None] = []
+    original = getattr(owner, name)
+    monkeypatch.setattr(
+        owner, name, lambda *arguments, **options: calls.append(None) or original(*arguments, **options)
+    )
+    return calls
+
+
+@pytest.mark.parametrize(
+    ("format", "merge", "files"),
+    [
+        ("delta", None, 1),
+        ("iceberg", None, 1),
+        ("parquet", None, SIMILAR_FILES_MIN),
+        ("delta", False, SIMILAR_FILES_MIN),
+    ],
+)
+def test_following_merges_by_default(new_lake: Callable[..., Lake], format: str, merge: Any, files: int) -> None:
+    table = new_lake(format)
+    table.send(SIMILAR_FILES_MIN)
+    with table.exporter(commit_records=1, merge=merge) as exporter:
+        exporter.catch_up()
+    assert lake.describe_table(table.to).files == files
+
+
+def test_an_idle_export_does_not_load_its_table(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    directory.send(2)
+    lookups = counting(monkeypatch, Selection, "look_up")
+    loads = counting(monkeypatch, ParquetDirectory, "refresh")
+    with directory.exporter(commit_interval=0.01) as exporter:
+
+        def is_quiet() -> bool:
+            loads.clear()
+            lookups.clear()
+            until(lambda: len(lookups) >= 3)
+            return not loads
+
+        until(is_quiet)
+        directory.send(1)
+        until(lambda: exporter.progress.records == 3)
+
+
+def test_an_idle_sink_does_not_load_its_table(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    directory.send(2)
+    sink = connect.LakeSink(topic=directory.topic, to=directory.to, commit_interval=0.01)
+    with connect.Runner({directory.topic: sink}, directory.target) as runner:
+        runner.catch_up()
+        loads = counting(monkeypatch, ParquetDirectory, "refresh")
+        runner.catch_up()
+        assert not loads
+        directory.send(1)
+        runner.catch_up()
+    directory.check_complete()
+
+
+def test_a_pattern_skips_private_topics_and_keeps_mixed_values(tmp_path: Path) -> None:
+    with headwater.Broker(config={"group.initial.rebalance.delay.ms": 0}) as broker:
+        with headwater.Producer(broker) as producer:
+            producer.produce_many("logs", ['{"level": "info"}', "started", '{"level": "warn"}', "stopped"])
+            producer.produce("audit-changelog", {"shop": "a"})
+        job = streams.Job("count", broker)
+        job.stream("audit-changelog", "shop string").key_by("shop").agg(n=streams.count()).to("counts")
+        job.catch_up()
+        connect.Runner({"p": connect.LakeSink(topic="counts", to=tmp_path / "sink")}, broker).catch_up()
+        done = headwater.export("*", broker, tmp_path / "lake")
+        assert list(done.topics) == ["audit-changelog", "counts", "logs"]
+        values = headwater.scan("logs", broker, lake=tmp_path / "lake").to_arrow()["value"].to_pylist()
+        assert sorted(values) == ["started", "stopped", '{"level": "info"}', '{"level": "warn"}']
+        # For one table, the user can choose.
+        with pytest.raises(MisuseError, match="cannot tell the format"):
+            headwater.export("logs", broker, tmp_path / "logs")
+
+
+def test_private_topics() -> None:
+    of_job = ["a-b-task-assignment", "a-b-changelog", "a-b-definition", "a-b-repartition-1"]
+    others = ["a-changelog", "a-b", "a-b-counts"]
+    assert without_private_topics([*of_job, "_connect-p.status", "headwater-copies", *others]) == others
+
+
+@pytest.mark.strict_warnings
+@pytest.mark.parametrize("on_data_loss", ["fail", "deleted"])
+@pytest.mark.parametrize("step", ["resume", "read_next"])
+def test_a_query_that_the_export_and_the_retention_overtake(
+    directory: Lake, step: str, on_data_loss: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    directory.send(2)
+    directory.export()
+    directory.send(4)
+
+    def overtaken(*arguments: Any, **options: Any) -> Any:
+        monkeypatch.undo()
+        directory.export()
+        headwater.Admin(directory.target).delete_records(directory.topic)
+        return getattr(Feed, step)(*arguments, **options)
+
+    monkeypatch.setattr(Feed, step, overtaken)
+    assert directory.scan(on_data_loss=on_data_loss)["n"].to_pylist() == list(range(6))
+
+
+def test_a_query_still_reports_a_real_loss(directory: Lake) -> None:
+    directory.send(2)
+    directory.export()
+    directory.send(2)
+    headwater.Admin(directory.target).delete_records(directory.topic)
+    with pytest.raises(DataLossError):
+        directory.scan()
+
+
+def test_the_table_of_another_topic_holds_nothing(new_lake: Callable[..., Lake]) -> None:
+    orders = new_lake()
+    payments = new_lake()
+    payments.send(1)
+    payments.export()
+    with pytest.raises(MisuseError, match="follows the topic"):
+        headwater.export(orders.topic, orders.target, payments.to, hold_retention=True)
+    Path(payments.to).rename(orders.to)
+    with pytest.raises(MisuseError, match="follows the topic"):
+        headwater.export([orders.topic], orders.target, Path(orders.to).parent, hold_retention=True)
+    assert holders(orders) == []
+
+
+def test_a_table_of_some_partitions_holds_nothing(directory: Lake) -> None:
+    directory.send(2)
+    directory.export(partitions=[0])
+    with pytest.raises(MisuseError, match=r"created with `partitions`.*forever"):
+        directory.export(hold_retention=True)
+    assert holders(directory) == []
+
+
+def test_a_table_that_stops_keeps_its_hold(directory: Lake) -> None:
+    directory.send([{"v": "text"}])
+    with pytest.raises(CorruptRecordError):
+        directory.export(value_schema="v long", hold_retention=True, group="g")
+    assert holders(directory) == ["g"]
+
+
+@pytest.mark.parametrize("group", [None, "named"])
+def test_a_table_holds_with_one_group(directory: Lake, group: str | None) -> None:
+    def export_as_one_of_many(**options: Any) -> None:
+        headwater.export([directory.topic], directory.target, Path(directory.to).parent, value_format="json", **options)
+
+    directory.send(2)
+    export_as_one_of_many()
+    export_as_one_of_many(hold_retention=True, group=group)
+    (held,) = holders(directory)
+    directory.send(2)
+    directory.export(hold_retention=True, retype=True)
+    assert holders(directory) == [held]
+    assert headwater.Admin(directory.target).lag(held).total == 0
+
+
+def test_an_iceberg_directory_keeps_its_recent_history(
+    new_lake: Callable[..., Lake], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("headwater.lake._formats.iceberg_directory.SNAPSHOTS_MAX", 2)
+    table = new_lake("iceberg")
+    table.send(4)
+    table.export(commit_records=1, merge=True)
+    assert len(table.iceberg().snapshots()) == 5
+    assert len(list(Path(table.to).rglob("*.parquet"))) == 5
+
+    # Once they expire, the merged files go too.
+    monkeypatch.setattr("headwater.lake._formats.iceberg_directory.KEPT_SECONDS", -60)
+    table.send(1)
+    table.export()
+    assert len(table.iceberg().snapshots()) == 2
+    assert len(list(Path(table.to).rglob("*.parquet"))) == 2
+    assert len(list(Path(table.to).rglob("snap-*.avro"))) == 2
+    table.check_complete()
+
+
+def test_a_merge_in_delta_deletes_the_files_of_expired_versions(new_lake: Callable[..., Lake]) -> None:
+    def files_after_merge() -> int:
+        table.send(2)
+        table.export(commit_records=1, merge=True)
+        return len(list(Path(table.to).rglob("part-*.parquet")))
+
+    table = new_lake("delta")
+    assert (files_after_merge(), files_after_merge()) == (3, 6)
+    DeltaTable(table.to).alter.set_table_properties({"delta.deletedFileRetentionDuration": "interval 0 seconds"})
+    assert files_after_merge() == 4
+    table.check_complete()
