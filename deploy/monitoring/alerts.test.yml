@@ -283,6 +283,33 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'headwater_export_stopped{job="headwater", topic="t"}', values: 0x29 1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterExportStopped"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_export_bad_rows_total{job="headwater", topic="t"}', values: 0x29 1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterExportBadRows"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_data_loss_decisions_total{job="headwater", cause="accepted"}', values: 0x29 1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterRecordsLost"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'headwater_backup_stopped{job="headwater"}', values: 0x29 1x30}
     promql_expr_test:
       - *quiet

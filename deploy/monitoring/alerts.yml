@@ -348,6 +348,44 @@ groups:
           summary: "The backup {{ $labels.instance }} has no recovery point from the last hour"
           description: "A restore would lack all later work. Check that the backup reaches the cluster and its store."
 
+      - alert: HeadwaterExportStopped
+        expr: |
+          headwater_export_stopped > 0 or headwater_export_retrying > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterExportStopped", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, instance) up == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The export of {{ $labels.topic }} has stopped"
+          description: "Its log and `headwater lake status` show the error."
+
+      # Unlike `increase`, these two also notice a counter whose first sample is above 0.
+      - alert: HeadwaterExportBadRows
+        expr: |
+          (headwater_export_bad_rows_total > 0 unless headwater_export_bad_rows_total == headwater_export_bad_rows_total offset 1h)
+          or (headwater_export_dead_letters_total > 0 unless headwater_export_dead_letters_total == headwater_export_dead_letters_total offset 1h)
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterExportBadRows", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, instance) up == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The export of {{ $labels.topic }} has met bad records"
+          description: "The column `__value_error`, or the headers of the dead letters, have the reasons."
+
+      - alert: HeadwaterRecordsLost
+        expr: |
+          (headwater_data_loss_decisions_total > 0 unless headwater_data_loss_decisions_total == headwater_data_loss_decisions_total offset 1d)
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterRecordsLost", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, instance) up == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Acknowledged records may be lost ({{ $labels.cause }})"
+          description: "Run `headwater doctor`. The log of {{ $labels.instance }} names the partitions."
+
       - alert: HeadwaterCertificateRejected
         expr: |
           headwater_certificate_rejected > 0

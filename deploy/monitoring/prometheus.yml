@@ -16,6 +16,6 @@ scrape_configs:
     # scheme: https
     # tls_config: {ca_file: ca.pem}
     # basic_auth: {username: prometheus, password_file: prometheus.password}
-  # For `headwater backup --follow --metrics 127.0.0.1:9404`:
+  # For `headwater backup --follow --metrics 127.0.0.1:9404`, and likewise for `headwater export`:
   # - job_name: headwater-backup
   #   static_configs: [{targets: ["127.0.0.1:9404"]}]

@@ -17,6 +17,7 @@ from urllib.request import Request, urlopen
 
 import headwater
 import pytest
+from headwater.lake._metrics import metrics_text
 from support.cluster import Cluster
 from support.secured_server import fetch_request, produce_request
 from support.server import QUICK_GROUPS, Server, free_port, headwater_json
@@ -175,7 +176,9 @@ def test_the_reference_and_the_alerts_name_existing_metrics(cluster: Cluster, ba
         admin.alter_group_config("workers", {"errors.deadletterqueue.topic.name": ""})
         with headwater.ShareConsumer(cluster.bootstrap, "orders", group="workers") as queue:
             queue.accept(queue.poll())
-        served = set(re.findall(r"^# TYPE (\w+)", Scrape(*cluster.nodes).text + backup_metrics, re.M))
+        served = set(
+            re.findall(r"^# TYPE (\w+)", Scrape(*cluster.nodes).text + backup_metrics + metrics_text({}), re.M)
+        )
         admin.delete_groups("workers")
     assert set(re.findall(f"`({METRIC_NAME})`", (ROOT / "docs/reference/metrics.md").read_text())) == served
     used = re.findall(METRIC_NAME, (MONITORING / "alerts.yml").read_text())

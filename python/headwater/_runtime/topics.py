@@ -25,7 +25,7 @@ Batch = TypeVar("Batch")
 
 
 def without_private_topics(topics: Collection[str]) -> list[str]:
-    """Leaves out the topics in which jobs, pipelines and copies keep their state. Each job has a topic for its tasks."""
+    """Leaves out the topics with the state of jobs, pipelines and copies. Each job has a topic for its tasks."""
     names = set(topics)
 
     def is_private(topic: str) -> bool:

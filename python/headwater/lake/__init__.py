@@ -13,7 +13,7 @@ directory needs no other package.
 
 from headwater.lake._commits.merge import merge
 from headwater.lake._exporter import Exporter
-from headwater.lake._formats.detection import TableDescription, describe_table
 from headwater.lake._progress import Progress
+from headwater.lake._status import TableDescription, TableStatus, describe_table, status
 
-__all__ = ["Exporter", "Progress", "TableDescription", "describe_table", "merge"]
+__all__ = ["Exporter", "Progress", "TableDescription", "TableStatus", "describe_table", "merge", "status"]

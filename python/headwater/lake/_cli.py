@@ -5,6 +5,8 @@ from __future__ import annotations
 import logging
 import sys
 import warnings
+from contextlib import nullcontext
+from dataclasses import replace
 from json import dumps
 from typing import Any
 
@@ -12,6 +14,7 @@ from headwater._process.commands import cluster_to_read, with_flags
 from headwater.errors import BrokerError, HeadwaterError
 from headwater.lake._exporter import Exporter
 from headwater.lake._messages import log
+from headwater.lake._metrics import serving
 from headwater.lake._progress import COUNTS, Progress
 
 WARNINGS_MAX = 100
@@ -56,6 +59,7 @@ def main(
     json: bool,
     quiet: bool,
     no_merge: bool = False,
+    metrics: str | None = None,
     data: str | None = None,
     backup: str | None = None,
     at: str | None = None,
@@ -72,6 +76,17 @@ def main(
     topic = topics[0] if len(topics) == 1 else topics
     exporter = Exporter(topic, cluster_to_read(cluster, data, backup, at, options), config=config, **options)
 
+    def tables() -> dict[str, Progress]:
+        progress = exporter.progress
+        if not isinstance(topic, str) or "*" in topic:
+            # If the cluster does not answer, every table waits for it.
+            is_waiting = progress.state == "retrying"
+            return {
+                name: replace(each, state="retrying") if is_waiting and each.state != "failed" else each
+                for name, each in progress.topics.items()
+            }
+        return {topic: progress}
+
     def summarize(progress: Progress) -> None:
         if json:
             print(dumps({"to": options["to"], **_summary(progress), "warnings": notes.warnings}, indent=2))
@@ -83,7 +98,10 @@ def main(
     try:
         if follow:
             progress = not quiet if sys.stderr.isatty() else _CommitLines()
-            summarize(exporter.run(progress=progress))
+            with serving(metrics, tables) if metrics else nullcontext() as url:
+                if url:
+                    print(f"metrics: {url}", file=sys.stderr)
+                summarize(exporter.run(progress=progress))
         else:
             summarize(exporter.catch_up(progress=not quiet))
     except HeadwaterError as error:

@@ -17,7 +17,9 @@ from headwater._headwater import ExportPlan, Migration, TableRows, pinned
 from headwater._runtime.checkpoints import warn_of_loss
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
+from headwater.errors import HeadwaterError, MisuseError
 from headwater.lake._commits import checks, decision
+from headwater.lake._commits.failures import note_failure
 from headwater.lake._commits.merge import merge_files
 from headwater.lake._commits.retention import Expiry, prune
 from headwater.lake._commits.retype import retype
@@ -32,6 +34,7 @@ from headwater.lake._records.feed import Feed
 from headwater.lake._records.plans import Plans, ends_of, fetching, pin
 from headwater.lake._records.recognition import warn_if_decodable
 from headwater.lake._state.partitioning import Level, Partitioning
+from headwater.lake._state.reading import Reading
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import SLOW_SECONDS, storage_errors
 from headwater.lake._tables.data_files import Commit, committing
@@ -92,6 +95,7 @@ class Transfer:
         self._has_reported_dead_letters = False
         self._has_reported_bytes = False
         self._has_caught_up = False
+        self._may_have_failure = True
 
     def next_options(self) -> WriteOptions:
         """Returns the options of the exporter's next run, which must not overwrite or retype the table again."""
@@ -146,16 +150,37 @@ class Transfer:
     def catch_up(self, *, is_following: bool) -> None:
         """Commits the records that exist now."""
         table = self.open()
-        with interruptible(), storage_errors():
-            if self._must_overwrite and table.state:
-                self._overwrite(table, is_following)
-            else:
-                self._must_overwrite = False
-                self._run_round(table, is_following)
-                if not self._has_caught_up:
-                    self._report_unstored(table)
-            self._has_caught_up = True
-            self._maintain(table, is_following)
+        try:
+            with interruptible(), storage_errors():
+                self._catch_up(table, is_following)
+        except HeadwaterError as error:
+            self._may_have_failure = True
+            # Whoever waits for one table sees the error. Their mistake, or a table that does not exist, needs no note.
+            is_unattended = is_following or self.settings.is_one_of_many
+            if not error.retriable and (is_unattended or (table.state and not isinstance(error, MisuseError))):
+                note_failure(table, self._plans.topic, error)
+            raise
+        if self._may_have_failure:
+            self._may_have_failure = False
+            note_failure(table, self._plans.topic, None)
+
+    def unread_offsets(self) -> Offsets:
+        """Returns where the export would continue, also if it cannot load its table."""
+        state = self._table.state if self._table else None
+        if state and state.topic == self._plans.topic:
+            return pin(self._plans.plan(Reading(partitions=state.reading.partitions), state.position.checkpoint))
+        return pin(self._plans.plan(Reading(partitions=self._plans.given.partitions), self.settings.read.start))
+
+    def _catch_up(self, table: Table, is_following: bool) -> None:
+        if self._must_overwrite and table.state:
+            self._overwrite(table, is_following)
+        else:
+            self._must_overwrite = False
+            self._run_round(table, is_following)
+            if not self._has_caught_up:
+                self._report_unstored(table)
+        self._has_caught_up = True
+        self._maintain(table, is_following)
 
     def _overwrite(self, table: Table, is_following: bool) -> None:
         if self.settings.read.start is None:

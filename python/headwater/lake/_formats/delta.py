@@ -295,6 +295,16 @@ class DeltaTable(SharedTable):
     def recover(self) -> None:
         self.store.recover()
 
+    def committed_ms(self) -> int | None:
+        actions = self._actions(self._version) or []
+        return next((action["commitInfo"].get("timestamp") for action in actions if "commitInfo" in action), None)
+
+    def error_text(self) -> str | None:
+        return self.store.error()
+
+    def set_error_text(self, text: str | None) -> None:
+        self.store.set_error(text)
+
     def entries(self) -> list[DataFile]:
         if self.state is None:
             return []

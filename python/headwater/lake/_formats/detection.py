@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, get_args
 from urllib.parse import unquote
 
-from headwater._clients.types import Offsets
 from headwater._headwater import is_bucket_url
 from headwater._process.extras import require
 from headwater._process.platforms import is_litter
@@ -26,43 +23,6 @@ from headwater.lake._tables.table import Format, Table
 Location = str | os.PathLike[str]
 # Hadoop's URLs have a single slash, and so does any URL after `Path` has normalized it.
 SCHEME = re.compile(r".*?://|[^/]+:(/|$)|s3:")
-
-
-@dataclass(frozen=True)
-class TableDescription:
-    """What a table holds. `end_offsets` has the next offset of each partition, and `size` is in bytes."""
-
-    topic: str
-    format: Format
-    end_offsets: Offsets
-    records: int
-    files: int
-    size: int
-    columns: list[str]
-
-
-def describe_table(
-    table: Location, *, catalog: Any = None, storage_options: Mapping[str, Any] | None = None
-) -> TableDescription | None:
-    """Returns what a table holds, or None if it does not exist. Needs no broker.
-
-    Args:
-        table, catalog, storage_options: as `to`, `catalog` and `storage_options` of `Exporter`.
-    """
-    opened = open_table(table, None, catalog, storage_options)
-    state = opened.state
-    if state is None:
-        return None
-    files = opened.files()
-    return TableDescription(
-        topic=state.topic,
-        format=opened.format,
-        end_offsets=state.position.checkpoint,
-        records=sum(file.rows for file in files),
-        files=len(files),
-        size=sum(file.size for file in files),
-        columns=opened.column_names(),
-    )
 
 
 def open_existing(location: Location, catalog: Any, storage_options: StorageOptions = None) -> tuple[Table, State]:
@@ -153,8 +113,8 @@ def store_at(location: str, storage_options: StorageOptions = None) -> Store:
 
 
 def has_table(store: Store) -> bool:
-    """Returns whether a table has been begun at this location. It may have no commit yet."""
-    return store.format() is not None or bool(store.names("", "_delta_log"))
+    """Returns whether a table has been begun at this location. Its export may have failed before a commit."""
+    return any(store.names(OWN_FOLDER, name) for name in ("format", "error")) or bool(store.names("", "_delta_log"))
 
 
 def _in_store(store: Store, format: Format | None, storage_options: StorageOptions) -> Table:

@@ -30,6 +30,7 @@ import os
 import re
 import secrets
 import shutil
+import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -150,6 +151,22 @@ class ParquetDirectory(Table):
     def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
         return _DirectoryTransaction(self, state)
 
+    def committed_ms(self) -> int | None:
+        return self._manifest.time_ms
+
+    def error_text(self) -> str | None:
+        return self._manifest.error if self.state else self.store.error()
+
+    def set_error_text(self, text: str | None) -> None:
+        if self.state is None or self._folder is None:
+            self.store.set_error(text)
+            return
+        manifest = manifest_to_text(replace(self._manifest, error=text), self.state)
+        with self.store.locked(self._folder):
+            self.store.write_if(
+                self._folder + MANIFEST, manifest_file(self.file_columns(self.state), manifest), self._stored
+            )
+
     def adapted(self, state: State) -> State:
         if self.state:
             return state
@@ -188,6 +205,8 @@ class ParquetDirectory(Table):
     ) -> None:
         """Stages the files, commits, and publishes them."""
         self.store.claim(self.format)
+        if self.state is None:
+            self.store.set_error(None)
         folder = self._folder or self._reserve(_manifest_folder(state))
         number = self._manifest.commit + 1
         replaced = {old.path for old in replaced_files(files)}
@@ -221,6 +240,8 @@ class ParquetDirectory(Table):
                 replaced=tuple(sorted(dropped if deletes_removed else replaced)),
                 moves_rows=moves_rows,
                 first_folder=folder,
+                time_ms=time.time_ns() // 1_000_000,
+                error=self._manifest.error,
             )
             content = manifest_file(self.file_columns(state), manifest_to_text(manifest, state))
             self.store.write_if(folder + MANIFEST, content, self._stored)

@@ -84,6 +84,7 @@ FORMAT_VERSION_MAX = 2
 CREDENTIALS_SECONDS = 5.0
 # Iceberg numbers the fields of a partitioning from here.
 FIRST_PARTITION_ID = 1000
+ERROR_PROPERTY = "headwater.error"
 
 
 class IcebergTable(SharedTable):
@@ -174,6 +175,25 @@ class IcebergTable(SharedTable):
     def recover(self) -> None:
         if isinstance(self.catalog, DirectoryCatalog):
             self.catalog.update_hint()
+
+    def committed_ms(self) -> int | None:
+        snapshot = self._table.current_snapshot() if self._table else None
+        return snapshot.timestamp_ms if snapshot else None
+
+    def error_text(self) -> str | None:
+        if isinstance(self.catalog, DirectoryCatalog):
+            return self.catalog.store.error()
+        return self._table.properties.get(ERROR_PROPERTY) if self._table else None
+
+    def set_error_text(self, text: str | None) -> None:
+        if isinstance(self.catalog, DirectoryCatalog):
+            self.catalog.store.set_error(text)
+        elif self._table:
+            with self.errors("commit to"), self._table.transaction() as transaction:
+                if text:
+                    transaction.set_properties({ERROR_PROPERTY: text})
+                else:
+                    transaction.remove_properties(ERROR_PROPERTY)
 
     def entries(self) -> list[DataFile]:
         table = self._table

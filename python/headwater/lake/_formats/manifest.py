@@ -33,6 +33,10 @@ class Manifest:
     moves_rows: bool = False
     # Where the manifest was written. It moves afterwards if the commit has changed the partitioning.
     first_folder: str = ""
+    # The time of the commit.
+    time_ms: int | None = None
+    # See `Table.set_error_text`. Polars would reject a separate file.
+    error: str | None = None
 
 
 def manifest_to_text(manifest: Manifest, state: State) -> str:
@@ -46,6 +50,8 @@ def manifest_to_text(manifest: Manifest, state: State) -> str:
             "replaced": manifest.replaced,
             "moves_rows": manifest.moves_rows,
             "first_folder": manifest.first_folder,
+            "time_ms": manifest.time_ms,
+            "error": manifest.error,
         }
     )
 
@@ -68,6 +74,8 @@ def manifest_from_text(text: str) -> tuple[Manifest, State]:
         replaced=stored.array("replaced", str),
         moves_rows=stored.value("moves_rows", bool),
         first_folder=stored.value("first_folder", str),
+        time_ms=stored.added("time_ms", int),
+        error=stored.added("error", str),
     )
     # An export deletes and replaces these files, so whoever can write a manifest must not reach others through it.
     for name, paths in [

@@ -75,6 +75,10 @@ class Lake:
     def _has_commit(self, location: str) -> bool:
         return open_table(location, None, self._catalog, self._storage_options).state is not None
 
+    def tables(self) -> list[str]:
+        """Returns the locations that may have a table, also without a commit."""
+        return [self.location] if self._is_one_table else list(filter(self._may_have_table, self._entries))
+
     def table_of(self, topic: str) -> str | None:
         """Returns the location of a topic's table; None if it has none, or none with a commit."""
         if self._is_one_table:

@@ -71,6 +71,10 @@ def naming_choices(records: ExportPlan, state: State) -> Iterator[None]:
         raise CorruptRecordError(own.message, error.code, hint=hint, arguments=error.arguments | _ARGUMENTS) from None
 
 
+def without_values(problem: str) -> str:
+    return problem.partition(_BEFORE_VALUE)[0]
+
+
 def _error(problem: str, records: ExportPlan, state: State) -> CorruptRecordError:
     misfits = records.inference.misfits if records.inference else []
     schema = "the new type in `value_schema`"
@@ -85,7 +89,7 @@ def _error(problem: str, records: ExportPlan, state: State) -> CorruptRecordErro
     keep = '`bad_rows="column"` stores null, and keeps the record in `__value_raw`'
     if state.reading.leaves_out_fields:
         # The value may be an object with other fields.
-        problem = problem.partition(_BEFORE_VALUE)[0]
+        problem = without_values(problem)
         keep = (
             '`bad_rows="column"` needs `__value_raw` or `__key_raw` in `columns`, which store the fields that you have '
             "left out"

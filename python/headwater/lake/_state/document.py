@@ -51,8 +51,8 @@ class Document:
         return None if self.is_null(name) else self.value(name, kind)
 
     def added(self, name: str, kind: type[_T]) -> _T | None:
-        """Returns a field that is only written if it has a value."""
-        return self.value(name, kind) if name in self.fields else None
+        """Returns a field that may be absent."""
+        return self.optional(name, kind) if name in self.fields else None
 
     def array(self, name: str, kind: type[_T]) -> tuple[_T, ...]:
         return tuple(self._checked(name, item, kind) for item in self.value(name, list))

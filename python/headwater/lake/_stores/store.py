@@ -20,6 +20,8 @@ SLOW_SECONDS = 5.0
 OWN_FOLDER = "_headwater"
 # Names the format of the table; empty for Parquet, because Polars only skips empty files.
 FORMAT_FILE = f"{OWN_FOLDER}/format"
+# Says why the export of the table has stopped.
+ERROR_FILE = f"{OWN_FOLDER}/error"
 StorageOptions: TypeAlias = Mapping[str, Any] | None
 
 
@@ -89,6 +91,16 @@ class Store(ABC):
             sleep(0)
             self.delete(path)
             self.delete_if_empty(dirname(path))
+
+    def error(self) -> str | None:
+        content = self.read(ERROR_FILE)
+        return content.decode() if content else None
+
+    def set_error(self, text: str | None) -> None:
+        if text:
+            self.write(ERROR_FILE, text.encode())
+        else:
+            self.delete(ERROR_FILE)
 
     def format(self) -> str | None:
         content = self.read(FORMAT_FILE)

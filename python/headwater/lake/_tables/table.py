@@ -20,6 +20,7 @@ from typing import IO, Any, ClassVar, Literal, NamedTuple, TypeVar
 from headwater._headwater import TableColumns, TableRows
 from headwater.errors import MisuseError, OffsetError
 from headwater.lake._errors import ConflictError
+from headwater.lake._state.failure import Failure
 from headwater.lake._state.partitioning import Folder, FolderValue
 from headwater.lake._state.state import State, only
 from headwater.lake._stores.store import Store
@@ -208,6 +209,29 @@ class Table(TableSchema, ABC):
 
         With `deletes_replaced`, its commit also deletes the files that the table has not listed for `KEPT_SECONDS`.
         """
+
+    @abstractmethod
+    def committed_ms(self) -> int | None:
+        """Returns the time of the loaded commit, if it is known."""
+
+    @abstractmethod
+    def error_text(self) -> str | None:
+        """Returns what `set_error_text` has stored."""
+
+    @abstractmethod
+    def set_error_text(self, text: str | None) -> None:
+        """Stores a text beside the loaded version, where readers of the rows ignore it. May raise `ConflictError`."""
+
+    def failure(self) -> Failure | None:
+        text = self.error_text()
+        return Failure.from_text(text) if text else None
+
+    def read_newest(self, read: Callable[[], _Result]) -> _Result:
+        """Runs `read`, and repeats it if another writer has replaced a file. That has loaded the newest version."""
+        for _ in range(CONFLICTS_MAX):
+            with suppress(ConflictError):
+                return read()
+        raise ConflictError
 
     def change_newest(self, change: Callable[[], _Result]) -> _Result:
         """Loads the newest version and runs `change`. Repeats both after a `ConflictError`."""

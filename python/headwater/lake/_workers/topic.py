@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from headwater._clients.types import Offsets
+from headwater._runtime.waits import interruptible
 from headwater._runtime.worker import Goal, Worker, backoff_seconds, is_temporary
 from headwater.errors import OffsetError
 from headwater.lake._commits.transfer import Transfer
@@ -34,6 +35,8 @@ class Round(Worker):
         self.ends = topic.ends
         self.is_complete = False
         self.is_over = False
+        # After a lasting error, the offsets that remain to be exported.
+        self.unread: Offsets | None = None
         self._topic = topic
         self._on_end = on_end
 
@@ -48,8 +51,13 @@ class Round(Worker):
         self.stop()
 
     def close(self) -> None:
-        self.is_over = True
-        self._on_end()
+        try:
+            if self.error and not (self._topic.is_alone or is_temporary(self.error)):
+                with interruptible():
+                    self.unread = self._topic.transfer.unread_offsets()
+        finally:
+            self.is_over = True
+            self._on_end()
 
 
 class Topic:
@@ -80,6 +88,7 @@ class Topic:
         self._lookup_error: Exception | None = None
         # What `ends` was before the last complete round.
         self._exported_ends: Offsets | None = None
+        self._unread: Offsets | None = None
         self._failures = 0
         self._commits_at_failure = 0
         self._retry_at = -math.inf
@@ -132,6 +141,7 @@ class Topic:
         ended = self.round
         assert ended is not None
         self.round = None
+        self._unread = ended.unread
         if ended.error:
             self._fail(ended.error)
         elif ended.is_complete:
@@ -171,10 +181,11 @@ class Topic:
     def _lag(self) -> int | None:
         done = self.transfer.progress
         ends = self.ends
-        if ends is None or self._exported_ends is None or self.round:
+        unread = self._unread or (done.end_offsets if self._exported_ends and not self.round else None)
+        if ends is None or unread is None:
             return done.lag
         # The table may be ahead of the last lookup, and it may leave out partitions.
-        return sum(max(ends.get(partition, 0) - offset, 0) for partition, offset in done.end_offsets.items())
+        return sum(max(ends.get(partition, 0) - offset, 0) for partition, offset in unread.items())
 
     def progress(self) -> Progress:
         """Other threads also call this."""

@@ -1,0 +1,23 @@
+"""Keeps the error that has stopped an export in its table, where `status` finds it."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+
+from headwater.errors import HeadwaterError
+from headwater.lake._records.bad_records import without_values
+from headwater.lake._state.failure import Failure
+from headwater.lake._tables.table import Table
+
+
+def note_failure(table: Table, topic: str, error: HeadwaterError | None) -> None:
+    """Stores an error, or removes it. That is only a report, so it is left out if the table cannot be written."""
+    message = without_values(error.message) if error else None
+    with suppress(HeadwaterError, OSError):
+        if error:
+            table.refresh()
+        earlier = table.failure()
+        is_own = table.state is None or table.state.topic == topic
+        if is_own and message != (earlier.message if earlier else None):
+            table.set_error_text(Failure(topic, message, time.time_ns() // 1_000_000).to_text() if message else None)

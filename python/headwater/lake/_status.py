@@ -1,0 +1,172 @@
+"""Describes exported tables, and how far they are behind their topics."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from headwater._clients.read_options import ReadOptions
+from headwater._clients.types import ClusterOrFiles, Offsets
+from headwater._headwater import pinned
+from headwater._process.extras import require
+from headwater.errors import BrokerError, HeadwaterError
+from headwater.lake._formats.detection import Location, open_table
+from headwater.lake._readers.lakes import Lake
+from headwater.lake._records.plans import Plans, ends_of, pin
+from headwater.lake._state.reading import Reading
+from headwater.lake._state.state import Flaw, State
+from headwater.lake._tables.stored_rows import count_bad_rows
+from headwater.lake._tables.table import Format, Table
+
+
+@dataclass(frozen=True)
+class TableDescription:
+    """What a table holds. `end_offsets` has the next offset of each partition, and `size` is in bytes."""
+
+    topic: str
+    format: Format
+    end_offsets: Offsets
+    records: int
+    files: int
+    size: int
+    columns: list[str]
+
+
+def describe_table(
+    table: Location, *, catalog: Any = None, storage_options: Mapping[str, Any] | None = None
+) -> TableDescription | None:
+    """Returns what a table holds, or None if it does not exist. Needs no broker.
+
+    Args:
+        table, catalog, storage_options: as `to`, `catalog` and `storage_options` of `Exporter`.
+    """
+    opened = open_table(table, None, catalog, storage_options)
+    state = opened.state
+    if state is None:
+        return None
+    files = opened.files()
+    return TableDescription(
+        topic=state.topic,
+        format=opened.format,
+        end_offsets=state.position.checkpoint,
+        records=sum(file.rows for file in files),
+        files=len(files),
+        size=sum(file.size for file in files),
+        columns=opened.column_names(),
+    )
+
+
+@dataclass(frozen=True)
+class TableStatus:
+    """The health of a table. Times are in UTC.
+
+    Attributes:
+        topic: None if the table cannot be read.
+        rows: the rows that it has now.
+        bad_rows: those with `__value_error` or `__key_error`.
+        lag: the number of offsets that remain to be exported; None if its topic does not exist.
+        last_commit: None if it has none, or if an earlier release has not stored the time.
+        complete_until: the topic has no record before this time that the table has yet to read, in any partition.
+            None if the topic does not exist, or has lost such records.
+        error: what has last stopped its export, unless a later run has caught up.
+        error_time: when that first happened.
+    """
+
+    location: str
+    topic: str | None = None
+    rows: int = 0
+    bad_rows: int = 0
+    lag: int | None = None
+    last_commit: datetime | None = None
+    complete_until: datetime | None = None
+    error: str | None = None
+    error_time: datetime | None = None
+
+
+def status(
+    lake: Location,
+    cluster: ClusterOrFiles,
+    *,
+    catalog: Any = None,
+    storage_options: Mapping[str, Any] | None = None,
+    config: Mapping[str, Any] | None = None,
+) -> list[TableStatus]:
+    """Returns the status of a table, or of each one in a folder or a namespace. Needs no running exporter.
+
+    >>> _ = headwater.export("orders", broker, "orders")
+    >>> [(table.topic, table.rows, table.lag) for table in headwater.lake.status("orders", broker)]
+    [('orders', 3, 0)]
+
+    It reads the timestamps of the records that the tables lack, and needs pyarrow.
+
+    Args:
+        lake, cluster, catalog, storage_options, config: as in `headwater.scan`.
+    """
+    require("pyarrow", "lake")
+    options = ReadOptions(config=config, storage_options=storage_options)
+    source = pinned(cluster, storage_options)
+    found = []
+    for location in Lake(lake, catalog, storage_options).tables():
+        try:
+            table = open_table(location, None, catalog, storage_options)
+            stored = _stored(table)
+        except HeadwaterError as error:
+            found.append(TableStatus(location, error=error.message))
+            continue
+        if stored.topic:
+            found.append(_with_topic(stored, table.state, Plans(stored.topic, source, options)))
+    return found
+
+
+def _stored(table: Table) -> TableStatus:
+    """Returns what the table itself shows."""
+    found = TableStatus(table.name)
+    if failure := table.failure():
+        found = replace(found, topic=failure.topic, error=failure.message, error_time=_time(failure.time_ms))
+    state = table.state
+    if state is None:
+        return found
+
+    def counted() -> TableStatus:
+        files = table.files()
+        has_bad_rows = table.state is not None and Flaw.BAD_ROWS in table.state.flaws
+        return replace(
+            found,
+            topic=state.topic,
+            rows=sum(file.rows for file in files),
+            bad_rows=sum(count_bad_rows(table, file, table.state or state) for file in files if has_bad_rows),
+            last_commit=_time(table.committed_ms()),
+        )
+
+    return table.read_newest(counted)
+
+
+def _with_topic(stored: TableStatus, state: State | None, plans: Plans) -> TableStatus:
+    import pyarrow as pa
+    import pyarrow.compute as pc
+
+    reading = state.reading if state else Reading()
+    start = state.position.checkpoint if state else None
+    unread = Reading("bytes", columns=("timestamp",), partitions=reading.partitions)
+    limits_ms = [time.time_ns() // 1_000_000, reading.times[1]]
+    try:
+        committed = plans.plan(replace(unread, isolation_level=reading.isolation_level), start)
+        lag = sum(ends_of(committed).values()) - sum(pin(committed).values())
+    except BrokerError as error:
+        if error.code != "UNKNOWN_TOPIC_OR_PARTITION":
+            raise
+        return stored
+    if state is None or any(loss.kind != "compacted" for loss in committed.losses):
+        return replace(stored, lag=lag)
+    # A later offset can have an earlier time, and an open transaction can still commit.
+    for rows in plans.plan(replace(unread, isolation_level="read_uncommitted"), start).batches():
+        times = pa.record_batch(rows)["timestamp"].cast(pa.timestamp("ms", "UTC")).cast(pa.int64())
+        limits_ms.append(pc.min(times).as_py())
+    return replace(stored, lag=lag, complete_until=_time(min(each for each in limits_ms if each is not None)))
+
+
+def _time(time_ms: int | None) -> datetime | None:
+    return None if time_ms is None else datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=time_ms)

@@ -1,0 +1,139 @@
+"""Someone notices a table that is behind, has bad rows, or has stopped."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+from collections.abc import Callable
+from datetime import UTC, datetime
+from pathlib import Path
+from urllib.request import urlopen
+
+import headwater
+import polars as pl
+import pytest
+from headwater import lake
+from headwater.errors import CorruptRecordError, HeadwaterError
+from pyiceberg.catalog.sql import SqlCatalog
+from support.lakes import Lake
+from support.server import headwater as command
+from support.waiting import until
+
+pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
+
+
+def march(day: int) -> datetime:
+    return datetime(2026, 3, day, tzinfo=UTC)
+
+
+def test_a_table_stops_and_recovers(local: Lake) -> None:
+    before = datetime.now(UTC).replace(microsecond=0)
+    local.send([{"v": 1}, {"v": 2}])
+    local.export()
+    (healthy,) = lake.status(local.to, local.target)
+    assert (healthy.topic, healthy.rows, healthy.bad_rows, healthy.lag, healthy.error) == (local.topic, 2, 0, 0, None)
+    assert before <= healthy.last_commit <= healthy.complete_until
+
+    # In each partition, the later record has the earlier time.
+    local.send([{"v": "ann@example.com"}, {"v": 3}], days=[5])
+    local.send(2, days=[3])
+    with pytest.raises(CorruptRecordError):
+        local.export()
+    (stopped,) = lake.status(local.to, local.target)
+    assert (stopped.rows, stopped.lag, stopped.complete_until) == (2, 4, march(4))
+    assert stopped.last_commit == healthy.last_commit <= stopped.error_time
+    assert "field `v`" in stopped.error
+    assert "ann" not in stopped.error
+    assert len(local.polars().collect()) == 2
+
+    local.export(bad_rows="column")
+    (recovered,) = lake.status(local.to, local.target)
+    assert (recovered.rows, recovered.bad_rows, recovered.lag, recovered.error) == (6, 1, 0, None)
+
+
+def test_a_table_in_a_catalog(directory: Lake, tmp_path: Path) -> None:
+    catalog = SqlCatalog("test", uri=f"sqlite:///{tmp_path}/catalog.db", warehouse=tmp_path.as_uri())
+
+    def export(**options: str) -> None:
+        headwater.export([directory.topic], directory.target, "raw", catalog=catalog, **options)
+
+    directory.send([{"v": 1}])
+    export()
+    directory.send([{"v": "x"}])
+    with pytest.raises(CorruptRecordError):
+        export()
+    assert "field `v`" in lake.status("raw", directory.target, catalog=catalog)[0].error
+    export(bad_rows="column")
+    assert [(each.rows, each.error) for each in lake.status("raw", directory.target, catalog=catalog)] == [(2, None)]
+
+
+def test_a_table_that_fails_from_its_start_has_its_lag(new_lake: Callable[..., Lake], tmp_path: Path) -> None:
+    blocked = new_lake()
+    misfit = new_lake()
+    blocked.send(3)
+    misfit.send([{"v": "x"}] * 2)
+    Path(blocked.to).touch()
+    exporter = lake.Exporter([blocked.topic, misfit.topic], blocked.target, tmp_path, value_schema="v long")
+    with pytest.raises(HeadwaterError, match="2 of 2 topics"):
+        exporter.catch_up()
+    assert [exporter.progress.topics[each.topic].lag for each in (blocked, misfit)] == [3, 2]
+    (found,) = lake.status(tmp_path, misfit.target)
+    assert (found.topic, found.rows, found.lag, found.complete_until) == (misfit.topic, 0, 2, None)
+    assert "field `v`" in found.error
+
+    misfit.export()
+    assert lake.status(tmp_path, misfit.target)[0].error is None
+    assert len(pl.read_parquet(misfit.to)) == 2
+
+
+def test_lost_records_and_deleted_topics_are_never_complete(directory: Lake) -> None:
+    directory.send(2)
+    directory.export()
+    directory.send(2)
+    admin = headwater.Admin(directory.target)
+    admin.delete_records(directory.topic)
+    assert lake.status(directory.to, directory.target)[0].complete_until is None
+    admin.delete_topics(directory.topic)
+    (found,) = lake.status(directory.to, directory.target)
+    assert (found.rows, found.lag, found.complete_until) == (2, None, None)
+
+
+def test_the_command(directory: Lake) -> None:
+    directory.send(2)
+    directory.export()
+    directory.send(1, days=[1])
+    status = ["lake", "status", str(Path(directory.to).parent), "-b", directory.target, "--complete-until"]
+    (table,) = json.loads(command(*status, "2026-03-02", "--json").stdout)
+    assert (table["rows"], table["lag"], table["complete_until"]) == (2, 1, "2026-03-02T00:00:00+00:00")
+    behind = command(*status, "2026-03-03", check=False)
+    assert behind.returncode == 1
+    assert re.search(rf"{directory.topic} +2 +0 +1 +\S+ +2026-03-02T00:00:00Z", behind.stdout.decode())
+    assert f"not complete until that time: {directory.topic}" in behind.stderr.decode()
+
+
+def test_a_following_export_serves_metrics(new_lake: Callable[..., Lake], tmp_path: Path) -> None:
+    good = new_lake()
+    blocked = new_lake()
+    good.send(2)
+    blocked.send(3)
+    Path(blocked.to).touch()
+    arguments = [good.topic, blocked.topic, "--to", tmp_path, "-b", good.target, "--follow", "--metrics", "127.0.0.1:0"]
+    expected = {
+        f'headwater_export_records_total{{topic="{good.topic}"}} 2',
+        f'headwater_export_stopped{{topic="{good.topic}"}} 0',
+        f'headwater_export_stopped{{topic="{blocked.topic}"}} 1',
+        f'headwater_export_lag{{topic="{blocked.topic}"}} 3',
+    }
+    with subprocess.Popen([sys.executable, "-m", "headwater", "export", *arguments], stderr=subprocess.PIPE) as process:
+        try:
+            url = process.stderr.readline().decode().removeprefix("metrics: ").strip()
+
+            def scrape() -> set[str]:
+                with urlopen(url) as response:
+                    return set(response.read().decode().splitlines())
+
+            until(lambda: expected <= scrape(), scrape)
+        finally:
+            process.kill()
