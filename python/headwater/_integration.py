@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from headwater._arguments.durations import milliseconds
 from headwater._arguments.schemas import is_definition, is_partial
+from headwater._arguments.spelling import nearest
 from headwater._clients.read_options import NO_FORMAT, ReadOptions
 from headwater._dataframes.variants import converted, with_leaves
 from headwater._display import notebook
@@ -20,6 +21,7 @@ from headwater._headwater import (
     InferredSchema,
     Loss,
     Plan,
+    ReaderGroup,
     SchemaCache,
     TableColumns,
     TableRows,
@@ -43,6 +45,7 @@ __all__ = [
     "Connections",
     "PinnedRows",
     "ReadPlan",
+    "ReaderGroup",
     "SchemaCache",
     "common_columns",
     "common_schemas",
@@ -54,6 +57,7 @@ __all__ = [
     "is_partial",
     "local_time_zone",
     "milliseconds",
+    "nearest",
     "open_lake",
     "sorted_by_name",
     "topic_names",
@@ -61,6 +65,16 @@ __all__ = [
     "variants_to_json",
     "with_leaves",
 ]
+
+
+class Step(NamedTuple):
+    """The next rows of a read, and what it has found before them."""
+
+    #: None at the end.
+    rows: pa.RecordBatch | None
+    #: What `on_data_loss` has accepted since the plan was made.
+    losses: list[Loss]
+    warnings: list[str]
 
 
 class ReadPlan:
@@ -108,6 +122,17 @@ class ReadPlan:
         import pyarrow as pa
 
         return map(pa.record_batch, self._plan.batches())
+
+    def steps(self) -> Iterator[Step]:
+        """Like `batches`, but returns losses and warnings instead of issuing them."""
+        import pyarrow as pa
+
+        reader = self._plan.batches()
+        while True:
+            rows, losses, warnings = reader.advance()
+            yield Step(None if rows is None else pa.record_batch(rows), losses, warnings)
+            if rows is None:
+                return
 
 
 class PinnedRows:

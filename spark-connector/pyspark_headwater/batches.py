@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 import time
 import warnings
 from collections.abc import Iterator
@@ -36,8 +35,6 @@ JOINED_BYTES_MAX = 1 << 20
 TRANSACTION_WAIT_MS = 60_000
 #: How often it looks whether the transaction has ended.
 TRANSACTION_POLL_SECONDS = 0.2
-#: Python has one handler of warnings for all threads, and Sail runs several tasks in one process.
-_CATCHING_WARNINGS = threading.Lock()
 _OMITTED_KEYS = "the query leaves out the keys of `{}`; to keep them, set `includeColumns=__key`"
 
 
@@ -212,24 +209,12 @@ def _scan(task: Task, layout: Layout, read: ReadOptions, origin: Origin, zone: s
     report_losses(plan.losses, read)
     # The records of a recreated topic belong to the next batch.
     if all(loss.kind != "recreated" for loss in plan.losses):
-        batches = plan.batches()
-        while (rows := _next(batches, layout, read)) is not None:
-            yield rows
-
-
-def _next(batches: Iterator[Any], layout: Layout, read: ReadOptions) -> Any:
-    """Returns the next batch or None, after reporting the records that were skipped on the way."""
-    category = import_headwater().errors.DataLossWarning
-    with _CATCHING_WARNINGS, warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always", category)
-        warnings.simplefilter("always", RuntimeWarning)
-        rows = next(batches, None)
-    for each in caught:
-        if each.category is category:
-            report_loss(str(each.message), read)
-        else:
-            _warn_once(layout.plan_id, str(each.message))
-    return rows
+        for step in plan.steps():
+            report_losses(step.losses, read)
+            for warning in step.warnings:
+                _warn_once(layout.plan_id, warning)
+            if step.rows is not None:
+                yield step.rows
 
 
 @lru_cache(maxsize=4096)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import difflib
 import re
 from collections import UserDict
 from collections.abc import Mapping
@@ -326,9 +325,12 @@ def check_names(options: Mapping[str, str]) -> None:
             continue
         # A setting without its prefix, such as `group.id`, is no typo: tutorials have them, and Spark ignores them.
         is_bare_setting = PREFIX + name in spellings
-        similar = difflib.get_close_matches(name, spellings, n=1, cutoff=_MISSPELLING_SIMILARITY)
+        import_headwater()
+        from headwater._integration import nearest
+
+        similar = nearest(name, spellings, similarity_min=_MISSPELLING_SIMILARITY)
         if similar and not is_bare_setting:
-            raise OptionError(f"option {name} is unknown", hint=f"did you mean {spellings[similar[0]]}?")
+            raise OptionError(f"option {name} is unknown", hint=f"did you mean {spellings[similar]}?")
         warn(f"ignoring the unknown option {name}")
 
 

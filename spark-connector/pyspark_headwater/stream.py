@@ -135,14 +135,14 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
             before = Checkpoint.parse(start)
             self._check_types(before)
             # The batch that ends at `start` is finished now. Spark only calls `commit` for it once there is another.
-            self._group_offsets.commit_soon(before.offsets)
+            self._group_offsets.commit_soon(before)
             end = self._retried(lambda: self._batch_after(before, limited=limited))
         has_other_ids = any(before.ids.get(topic) not in (None, topic_id) for topic, topic_id in end.ids.items())
         if end.start != before.offsets or has_other_ids:
             return end.to_json()
         if end.offsets != before.offsets:
             return replace(end, start={}).to_json()
-        self._group_offsets.commit_now(before.offsets)
+        self._group_offsets.commit_now(before)
         # Without new records, return exactly the same value, or Spark would run an empty batch.
         return start
 

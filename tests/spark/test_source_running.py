@@ -8,6 +8,7 @@ import json
 import math
 import sys
 import time
+import warnings
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -15,6 +16,7 @@ from typing import Any
 import headwater
 import pyarrow as pa
 import pytest
+from headwater._integration import ReadPlan
 from pyspark import SparkContext
 from pyspark.sql.pandas.types import to_arrow_type
 from pyspark.sql.types import LongType, StructType, VariantType, VariantVal
@@ -100,8 +102,8 @@ def test_latest_skips_nothing_in_silence(
             for hours in ages:
                 send(bootstrap, topic, {"n": hours}, age_seconds=hours * HOUR)
             found = [row["n"] for row in query.run()]
-            warnings = capsys.readouterr().err
-            assert found == ages or f"begins {topic}-0 at offset" in warnings, ages
+            said = capsys.readouterr().err
+            assert found == ages or f"begins {topic}-0 at offset" in said, ages
             assert found.count(0) == ages.count(0), ages
 
 
@@ -129,9 +131,9 @@ def test_long_after_load_latest_only_goes_by_timestamps_that_can_be_true(
     send(bootstrap, topic, {"n": 3}, age_seconds=5 * HOUR, partition=1)
     send(bootstrap, topic, {"n": 4}, age_seconds=-HOUR, partition=2)
     assert [row["n"] for row in query.run()] == [2, 3, 4]
-    warnings = capsys.readouterr().err
-    assert f"the timestamps in {topic}-1 do not tell" in warnings
-    assert f"begins {topic}-0 at offset 2, and misses" in warnings
+    said = capsys.readouterr().err
+    assert f"the timestamps in {topic}-1 do not tell" in said
+    assert f"begins {topic}-0 at offset 2, and misses" in said
 
 
 def test_variants_equal_those_of_pyspark() -> None:
@@ -198,7 +200,6 @@ def test_a_failed_commit_is_one_warning(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     monkeypatch.setattr(group_offsets, "WAIT_SECONDS", 600)
-    monkeypatch.setattr(group_offsets, "RETRY_SECONDS", 0)
     query = Query(bootstrap, subscribe=topic, startingOffsets="earliest", **{"kafka.group.id": topic})
     with headwater.Consumer(bootstrap, topic, group=topic, enable_auto_commit=False) as member:
         while not member.assignment():
@@ -207,11 +208,41 @@ def test_a_failed_commit_is_one_warning(
             send(bootstrap, topic, number)
             assert (len(query.run()), query.run()) == (1, [])
         assert admin.list_group_offsets(topic) == {}
-    while not admin.list_group_offsets(topic):
-        query.run()
-    warning, hint = capsys.readouterr().err.splitlines()
-    assert (f"cannot commit its offsets to the group {topic}" in warning, "without consumers" in hint) == (True, True)
     query.planner.stop()
+    assert admin.list_group_offsets(topic)[topic, 0].offset == 3
+    warning, hint = capsys.readouterr().err.splitlines()
+    assert f"without committing offsets to the group `{topic}`" in warning
+    assert "no consumers" in hint
+
+
+def test_a_restart_commits_nothing_to_a_recreated_topic(
+    bootstrap: str, topic: str, admin: headwater.Admin, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(group_offsets, "WAIT_SECONDS", 600)
+    options = {"subscribe": topic, "startingOffsets": "earliest", "kafka.group.id": topic}
+    send(bootstrap, topic, 1, 2)
+    first = Query(bootstrap, **options)
+    first.run()
+    admin.delete_topics([topic])
+    admin.create_topic(topic, partitions=3)
+    send(bootstrap, topic, 3, 4, 5)
+    restart = Query(bootstrap, **options).after(first.end)
+    with pytest.raises(SourceError, match="failOnDataLoss"):
+        restart.run()
+    restart.planner.stop()
+    assert admin.list_group_offsets(topic) == {}
+
+
+def test_a_read_returns_its_losses(bootstrap: str, topic: str, admin: headwater.Admin) -> None:
+    send(bootstrap, topic, 1, 2, 3, partition=1)
+    plan = ReadPlan(topic, bootstrap, start={1: 0}, partitions=[1], on_data_loss="warn")
+    assert plan.losses == []
+    admin.delete_records({(topic, 1): 2})
+    with warnings.catch_warnings(action="error"):
+        steps = list(plan.steps())
+    losses = [(loss.kind, loss.partition, loss.deleted) for step in steps for loss in step.losses]
+    assert losses == [("deleted", 1, (1, 0, 2))]
+    assert [value for step in steps if step.rows for value in step.rows["value"].to_pylist()] == [b"3"]
 
 
 def test_offsets_have_the_form_of_spark_sql_kafka(bootstrap: str, topic: str) -> None:
