@@ -209,23 +209,22 @@ def test_an_interrupted_export_in_a_notebook_shows_stopped(run_notebook: Callabl
         """
         import warnings
         warnings.simplefilter("ignore")
-        import signal, headwater, IPython.display
+        import signal, headwater
         broker = headwater.Broker()
         with headwater.Producer(broker) as producer:
             producer.produce_many("large", [b"v"] * 200_000)
         """,
         """
-        show = IPython.display.display
-        def show_and_interrupt(*arguments, **options):
-            handle = show(*arguments, **options)
+        outputs = get_ipython().display_pub
+        def publish_and_interrupt(*arguments, **options):
+            del outputs.publish
+            outputs.publish(*arguments, **options)
             signal.raise_signal(signal.SIGINT)
-            return handle
-        IPython.display.display = show_and_interrupt
+        outputs.publish = publish_and_interrupt
         try:
             headwater.export("large", broker, "out")
         except KeyboardInterrupt:
             print("interrupted")
-        IPython.display.display = show
         broker.close()
         """,
     )

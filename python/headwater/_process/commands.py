@@ -42,9 +42,7 @@ def run(command: str, arguments: str) -> int:
     given = {name: value for name, value in json.loads(arguments).items() if value is not None}
     as_json = given.get("json", False)
     try:
-        return int(
-            importlib.import_module(f"headwater.{COMMANDS[command]}" if command in COMMANDS else command).main(**given)
-        )
+        return int(importlib.import_module(f"headwater.{COMMANDS[command]}").main(**given))
     except KeyboardInterrupt:
         return INTERRUPTED
     except (HeadwaterError, OSError, ImportError) as error:
