@@ -526,7 +526,8 @@ class Producer:
         Files may be compressed with gzip or zstd, and larger than memory. CSV needs the extra `sql`.
 
         A column of CSV has numbers, booleans or dates if all rows of all files allow it, and is otherwise text. Empty
-        fields are null, and so are `NA` and `NULL` outside of text. `01234` is text.
+        fields are null, and so are `NA` and `NULL` among numbers. If a file has them there, they are also null in its
+        text, except for `NA` among codes such as `DE`. `01234` is text.
 
         Args:
             topic: name of the topic.

@@ -125,15 +125,23 @@ fn thousands<'a>(mut rest: &'a [u8], mark: u8, out: &mut Vec<u8>) -> Option<&'a 
 /// Unless the user has chosen the order, points mean that the day comes first, and a year needs four digits.
 pub(super) fn date(text: &[u8], order: DateOrder, is_chosen: bool, out: &mut Vec<u8>) -> Option<()> {
     out.push(b'"');
+    let start = out.len();
     if Moment::parse(text).is_some() {
         out.extend_from_slice(text);
     } else {
-        let start = out.len();
         let time = calendar_day(text, order, is_chosen, out)?;
         if !time.is_empty() {
             time_of_day(time, out)?;
         }
         Moment::parse(&out[start..])?;
+    }
+    // One time has one spelling: with a `T`, and with seconds.
+    if let Some(separator) = out.get_mut(start + "2012-01-02".len()) {
+        *separator = b'T';
+        let minutes_end = start + "2012-01-02T08:26".len();
+        if out.get(minutes_end) != Some(&b':') {
+            drop(out.splice(minutes_end..minutes_end, *b":00"));
+        }
     }
     out.push(b'"');
     Some(())

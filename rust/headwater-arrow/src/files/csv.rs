@@ -29,6 +29,9 @@ const BOOLEAN: Readings = 16;
 const NUMBER: Readings = DECIMAL_POINT | DECIMAL_COMMA;
 const DATE: Readings = DAY_FIRST | MONTH_FIRST;
 
+/// The words with which R and databases mark each missing value, also in text.
+const MARKERS: [&str; 3] = ["NA", "NULL", "\\N"];
+
 /// The name in `types` that stands for all other columns.
 const OTHER_COLUMNS: &str = "*";
 
@@ -78,6 +81,10 @@ struct Column {
     readings: Readings,
     has_values: bool,
     has_text: bool,
+    /// Which of [`MARKERS`] it has, as long as it is not text.
+    marker: Option<&'static str>,
+    /// It has two capitals such as `DE`, among which `NA` is Namibia or North America.
+    has_codes: bool,
     /// The first field whose two readings differ.
     example: Option<String>,
 }
@@ -86,7 +93,8 @@ struct Column {
 enum Conversion {
     Chosen(ColumnType),
     Inferred(Readings),
-    Text,
+    /// Text, in which this word is null.
+    Text(Option<&'static str>),
 }
 
 /// The types of the columns of some files, by name.
@@ -136,6 +144,11 @@ impl CsvTypes {
                 }
                 self.observe(&mut column, fields.value(*row).trim_ascii(), &mut scratch);
             }
+            let is_code =
+                |field: &str| matches!(field.as_bytes(), [b'A'..=b'Z', b'A'..=b'Z']) && field != "NA";
+            if column.readings == 0 && !column.has_codes {
+                column.has_codes = fields.iter().flatten().any(|field| is_code(field.trim_ascii_start()));
+            }
             self.columns.lock().insert(name.clone(), column);
         }
         Ok(first_problem)
@@ -152,7 +165,14 @@ impl CsvTypes {
             };
             let is_chosen = self.chosen_type(name).is_some();
             let readings = if is_chosen { 0 } else { number | date | BOOLEAN };
-            Column { readings, has_values: is_chosen, has_text: false, example: None }
+            Column {
+                readings,
+                has_values: is_chosen,
+                has_text: false,
+                marker: None,
+                has_codes: false,
+                example: None,
+            }
         })
     }
 
@@ -170,6 +190,7 @@ impl CsvTypes {
         if cells::is_plain_integer(text) {
             column.readings &= NUMBER;
         } else if is_missing(field) {
+            column.marker = column.marker.or_else(|| MARKERS.into_iter().find(|marker| *marker == field));
             return;
         } else if column.readings & DATE != 0 && Moment::parse(text).is_some() {
             column.readings &= DATE;
@@ -220,12 +241,17 @@ impl CsvTypes {
         let columns: Vec<Column> = header.names.iter().map(|name| self.column(name)).collect();
         let decided = columns.iter().filter(|column| column.has_values && column.readings.is_power_of_two());
         let decided = decided.fold(0, |all, column| all | column.readings);
+        // The columns that are not text show how the file marks missing values.
+        let mut typed = columns.iter().filter(|column| column.has_values && column.readings != 0);
+        let marker = typed.find_map(|column| column.marker);
         let mut conversions = Vec::new();
         for (index, (name, column)) in header.names.iter().zip(&columns).enumerate() {
             let conversion = match self.chosen_type(name) {
                 Some(chosen) => Conversion::Chosen(chosen),
                 None if !column.has_text && header.is_named.get(index) == Some(&false) => continue,
-                None if column.readings == 0 => Conversion::Text,
+                None if column.readings == 0 => {
+                    Conversion::Text(marker.filter(|marker| *marker != "NA" || !column.has_codes))
+                }
                 None => Conversion::Inferred(self.decide(name, column, decided, &header.separator)?),
             };
             conversions.push((index, conversion));
@@ -321,8 +347,10 @@ impl CsvTypes {
             Conversion::Inferred(DECIMAL_POINT | DECIMAL_COMMA) if cells::is_plain_integer(text) => {
                 out.extend_from_slice(text);
             }
-            Conversion::Text if field.is_empty() => out.extend_from_slice(b"null"),
-            Conversion::Text | Conversion::Chosen(ColumnType::Text) => spelling::text(out, field),
+            Conversion::Text(marker) if field.is_empty() || marker == Some(field) => {
+                out.extend_from_slice(b"null")
+            }
+            Conversion::Text(_) | Conversion::Chosen(ColumnType::Text) => spelling::text(out, field),
             _ if is_missing(trimmed) => out.extend_from_slice(b"null"),
             Conversion::Inferred(reading) => self.read(reading, text, out)?,
             Conversion::Chosen(ColumnType::Json) => {

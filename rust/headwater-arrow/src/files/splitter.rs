@@ -135,7 +135,8 @@ impl Splitter {
             }
             // It may have the `NaN` of Python.
             Ok(_) => append_compact(line, &mut records.out).map_err(|problem| {
-                problem.with_hint("values with several lines need `format=\"json\"`").mentions("format", None)
+                let hint = "values with several lines need `format=\"json\"`";
+                problem.and_hint((self.rows == 1).then_some(hint)).mentions("format", None)
             }),
         };
         self.end_row(line, appended, records);
