@@ -135,6 +135,7 @@ nav:
           - Connect with TLS and SASL: guides/secured-clusters.md
           - Example programs: guides/examples.md
       - Analyse data:
+          - Send files to a topic: guides/files.md
           - Watch streams in a notebook: guides/notebooks.md
           - Topics as DataFrames: guides/tables.md
           - SQL and filter pushdown: guides/sql.md
