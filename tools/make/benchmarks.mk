@@ -24,7 +24,7 @@ benchmark-tables: .venv/release.stamp .venv/benches.stamp ## compare SQL, scans 
 	@$(PY) tools/benches/tpch_json.py
 
 benchmark-files: .venv/release.stamp ## compare `send_file` and the file source with Polars and confluent-kafka
-	@$(PY) tools/benches/files.py $(BENCH_ARGS)
+	@$(PY) tools/benches/send_files.py $(BENCH_ARGS)
 
 benchmark-lake: .venv/release.stamp ## compare queries of a topic and its exported table with DuckDB on the files
 	@$(PY) tools/benches/lake_queries.py $(BENCH_ARGS)

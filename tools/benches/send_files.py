@@ -68,7 +68,7 @@ def compare(broker, title, sides, rows, rounds):
             send(broker.bootstrap_servers, topic)
             seconds[name].append(time.perf_counter() - began)
             assert broker.topics[topic].count() == rows, name
-            admin.delete_topic(topic)
+            admin.delete_topics([topic])
     seconds = {name: times[1:] for name, times in seconds.items()}
     record(title, "s", seconds)
     for name, times in seconds.items():
