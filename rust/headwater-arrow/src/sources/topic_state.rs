@@ -72,11 +72,6 @@ impl Cluster {
         Ok(settings.text("cleanup.policy").is_some_and(|policy| !policy.contains("compact")))
     }
 
-    /// Returns the retention of a topic.
-    pub async fn retention(&self, topic: &str) -> Result<Retention, headwater_client::ClientError> {
-        self.admin.retention(topic).await
-    }
-
     pub(crate) fn wait_for_retention(
         &self,
         topic: &str,

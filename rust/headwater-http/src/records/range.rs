@@ -7,14 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
-use headwater_arrow::sources::Cluster;
 use headwater_arrow::{Loss, LossKind, OffsetBound, ScanBound, ScanPlan};
 use headwater_client::admin::{OffsetSpec, TopicDescription};
 use headwater_client::checkpoint::{TopicState, resume};
 use headwater_client::{Admin, ErrorCode, IsolationLevel};
 use headwater_record::{TopicPartition, Uuid};
 use serde::Deserialize;
-use tokio::runtime::Handle;
 
 use crate::callers::{Caller, LogRanges, log_ranges};
 use crate::error::{Error, Result, Warnings};
@@ -75,8 +73,7 @@ impl Selection {
         let held = log_ranges(admin, names, &mut warnings).await?;
         let logs = held.iter().map(|(name, log)| (name.partition, log.clone()));
         let Some(expiry) = start.expiry(logs) else { return Ok(Vec::new()) };
-        let cluster = Cluster { admin: admin.clone(), runtime: Handle::current() };
-        let Some(expiry) = expiry.outside(cluster.retention(&self.topic).await?) else {
+        let Some(expiry) = expiry.outside(admin.retention(&self.topic).await?) else {
             return Ok(Vec::new());
         };
 
