@@ -209,7 +209,7 @@ def test_the_command(broker: headwater.Broker, tmp_path: Path) -> None:
     topics = json.loads(second.stdout)["topics"]
     assert (second.returncode, topics["b"]["records"], topics["b"]["error"]) == (1, 1, None)
     assert "deleted" in topics["a"]["error"]
-    assert "error: cannot export 1 of 2 topics (a)" in second.stderr
+    assert "cannot export 1 of 2 topics (a)" in json.loads(second.stderr.splitlines()[-1])["error"]
     assert second.stderr.count("`--on-data-loss deleted`") == 2
 
 

@@ -5,6 +5,7 @@ These tests are here because they mount file systems, which needs the namespaces
 
 from __future__ import annotations
 
+import re
 import shutil
 from contextlib import closing
 from pathlib import Path
@@ -94,6 +95,40 @@ def test_a_lower_retention_frees_a_full_disk(tmp_path: Path, event: str) -> None
         headwater("config", "alter", "--topic", "events", "--config", "retention.ms=1", "--bootstrap", server.bootstrap)
         until(lambda: shutil.disk_usage(tmp_path).free > DISK_BYTES / 2, "no space is freed")
         write(10)
+
+
+@pytest.mark.parametrize("then", ["close", pytest.param("continue", marks=pytest.mark.slow)])
+def test_a_large_write_names_the_full_disk(tmp_path: Path, then: str) -> None:
+    """Every timeout is longer than that of the test."""
+    run("ip link set lo up")
+    run(f"mount -t tmpfs -o size={DISK_BYTES} tmpfs {tmp_path}")
+    filler = tmp_path / "filler"
+    filler.write_bytes(bytes(DISK_BYTES * 3 // 4))
+    patience = {"max.block.ms": 3_600_000, "delivery.timeout.ms": 3_600_000, "buffer.memory": 4 << 20}
+    with Server(tmp_path / "data") as server:
+        producer = Producer(server.bootstrap, config=patience)
+        with pytest.raises(HeadwaterError, match="out of disk space") as raised:
+            producer.produce_many("events", [bytes(100_000)] * 1000)
+        assert raised.value.code == "KAFKA_STORAGE_ERROR"
+        if then == "close":
+            with pytest.raises(HeadwaterError, match="out of disk space"):
+                producer.close(timeout="1h")
+        else:
+            filler.unlink()
+            until(lambda: producer.buffered_bytes == 0, "the buffered records are not retried")
+            producer.close()
+
+
+@pytest.mark.slow
+def test_the_command_names_the_full_disk(tmp_path: Path) -> None:
+    run("ip link set lo up")
+    run(f"mount -t tmpfs -o size={DISK_BYTES} tmpfs {tmp_path}")
+    patience = ["-X", "max.block.ms=3600000", "-X", "delivery.timeout.ms=3600000"]
+    with Server(tmp_path / "data") as server:
+        lines = (b"x" * 10_000 + b"\n") * 15_000
+        done = headwater("produce", "events", "-b", server.bootstrap, *patience, stdin=lines, check=False)
+    assert done.returncode == 1
+    assert re.search(rb"error: .*out of disk space", done.stderr), done.stderr
 
 
 def test_doctor_reports_a_disk_that_fills_up(tmp_path: Path) -> None:

@@ -120,6 +120,35 @@ class FetchProxy(Tunnel):
         return _frames(client, request), _frames(broker, response)
 
 
+class LossyProxy(Tunnel):
+    """Closes the connection in place of one response, as a node does that stops. The broker must advertise `address`."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.losses: list[tuple[str, Callable[[], object]]] = []
+
+    def lose(self, api: str, meanwhile: Callable[[], object] = lambda: None) -> None:
+        """Loses the next response of `api`. The client notices that after `meanwhile` has returned."""
+        self.losses.append((api, meanwhile))
+
+    def streams(self, client: socket.socket, broker: socket.socket) -> tuple[Iterator[bytes], Iterator[bytes]]:
+        keys = queue.SimpleQueue[int]()
+
+        def request(frame: bytes) -> bytes:
+            keys.put(int.from_bytes(frame[:2]))
+            return frame
+
+        def response(frame: bytes) -> bytes:
+            key = keys.get()
+            if self.losses and APIS[self.losses[0][0]].key == key:
+                _, meanwhile = self.losses.pop(0)
+                meanwhile()
+                raise ConnectionResetError
+            return frame
+
+        return _frames(client, request), _frames(broker, response)
+
+
 def _frames(source: socket.socket, change: Callable[[bytes], bytes]) -> Iterator[bytes]:
     with source.makefile("rb") as stream:
         while size := int.from_bytes(stream.read(4)):
