@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import headwater
+import pyarrow.parquet as pq
 import pytest
 from deltalake import DeltaTable
 from headwater.errors import MisuseError
@@ -61,3 +64,13 @@ def test_a_run_without_records_does_not_walk_the_history_of_iceberg(new_lake, mo
         return len(lookups)
 
     assert 0 < idle_lookups(1) == idle_lookups(4)
+
+
+def test_iceberg_files_have_only_the_encodings_that_iceberg_1_9_reads_in_spark(new_lake):
+    table = new_lake("iceberg")
+    table.send([{"ok": True, "ratio": 0.5, "name": "a"}] * 3)
+    table.export()
+    (path,) = Path(table.to).rglob("*.parquet")
+    group = pq.read_metadata(path).row_group(0)
+    encodings = {name for at in range(group.num_columns) for name in group.column(at).encodings}
+    assert encodings == {"PLAIN", "RLE", "RLE_DICTIONARY"}

@@ -159,6 +159,70 @@ def test_csv_reads_what_python_writes(broker: headwater.Broker, topic: str, deli
     assert [tuple(row.values()) for row in fields(scan)] == rows
 
 
+def test_csv_as_people_write_it(read: Read) -> None:
+    lines = [
+        "Trip, Pickup time, Fare ($), Zone, Paid",
+        "1, 2020-07-01 00:25:32, 1.5, NA, true",
+        '2, NA, NA, "Oslo, S", NULL',
+        "",
+        "Trip,when,Fare,where,ok\r\n",
+        '3,2020-07-01 00:25:32 ,"NA", x,n/a',
+        "a,b,c,d,e\n4,,None,,",
+    ]
+    schema = "trip long, at timestamp_ntz, amount double, place string, is_paid boolean"
+    time = dt.datetime(2020, 7, 1, 0, 25, 32)
+    assert [tuple(row.values()) for row in read(lines, value_format="csv", value_schema=schema)] == [
+        (1, time, 1.5, "NA", True),
+        (2, None, None, "Oslo, S", None),
+        (None,) * 5,
+        (3, time, None, " x", None),
+        (4, None, None, None, None),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("schema", "first", "is_header"),
+    [
+        (WEATHER, "Stadt,Grad", True),
+        (WEATHER, '"Town", "Degrees (C)"', True),
+        ("row long, degrees double", ",temperature", True),
+        ("order_id string, city string", "Order ID,City", True),
+        (WEATHER, "Oslo,NA", False),
+        (WEATHER, "Oslo,Infinity", False),
+        (WEATHER, "degrees,town", False),
+        ("city string, ok boolean", "Oslo,True", False),
+        ("city string, wait duration[s]", "Oslo,PT1H", False),
+        ("city string, country string", "Oslo,Norway", False),
+    ],
+)
+def test_the_first_line_may_be_a_header(broker: Any, topic: str, schema: str, first: str, is_header: bool) -> None:
+    fill(broker, topic, [first])
+    scan = headwater.scan(topic, broker, value_format="csv", value_schema=schema, bad_rows="column")
+    assert scan.count() == (not is_header)
+
+
+@pytest.mark.parametrize("options", [{}, {"value_schema": WEATHER}])
+def test_a_blank_value_among_json_is_a_row_of_nulls(read: Read, options: dict[str, Any]) -> None:
+    assert read(["", OSLO, " \r\n"], **options) == [dict.fromkeys(OSLO), OSLO, dict.fromkeys(OSLO)]
+
+
+def test_blank_values_decide_no_format(broker: headwater.Broker, topic: str) -> None:
+    fill(broker, topic, [""])
+    assert headwater.scan(topic, broker).to_arrow()["value"].to_pylist() == [""]
+    with headwater.Consumer(broker, topic) as consumer:
+        assert len(consumer.poll_arrow(timeout=30)) == 1
+        fill(broker, topic, [OSLO])
+        assert fields(consumer.poll_arrow(timeout=30)) == [OSLO]
+
+
+def test_a_blank_value_is_no_change_of_a_table(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
+    fill(broker, topic, [OSLO, ""])
+    with pytest.raises(CorruptRecordError, match="offset 1"):
+        headwater.scan(topic, broker, value_schema=WEATHER, current_state=True).to_arrow()
+    headwater.export(topic, broker, tmp_path)
+    assert ds.dataset(tmp_path).to_table()["__action"].to_pylist() == ["upsert", None]
+
+
 def test_a_header_is_no_row_whatever_is_selected(broker: headwater.Broker, topic: str) -> None:
     fill(broker, topic, ["city,degrees", "Oslo,1.5"])
     options: dict[str, Any] = {"value_format": "csv", "value_schema": WEATHER, "include_metadata": True}

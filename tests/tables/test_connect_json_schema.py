@@ -1,0 +1,90 @@
+"""Kafka Connect's types survive Confluent's `JsonSchemaConverter`. The schemas follow its class `JsonSchemaData`."""
+
+import datetime as dt
+import json
+from decimal import Decimal
+
+import headwater
+import pyarrow.dataset as ds
+import pytest
+from support.rest import Rest
+
+pytestmark = pytest.mark.strict_warnings
+
+INT = {"type": "integer", "connect.type": "int32"}
+LONG = {"type": "integer", "connect.type": "int64"}
+TEXT = {"type": "string"}
+BYTES = {"type": "string", "connect.type": "bytes"}
+DECIMAL = BYTES | {
+    "title": "org.apache.kafka.connect.data.Decimal",
+    "connect.parameters": {"scale": "2", "connect.decimal.precision": "10"},
+}
+NOON = dt.datetime(2024, 2, 29, 12)
+
+
+def struct(title, **fields):
+    properties = {name: schema | {"connect.index": at} for at, (name, schema) in enumerate(fields.items())}
+    return {"type": "object", "title": title, "properties": dict(sorted(properties.items()))}
+
+
+def optional(schema):
+    return {"oneOf": [{"type": "null"}, schema]}
+
+
+# The schema, the value in the record, and the value in the table.
+COLUMNS = {
+    "id": (INT, 1, 1),
+    "day": (optional(INT | {"title": "io.debezium.time.Date"}), 19782, NOON.date()),
+    "at": (LONG | {"title": "io.debezium.time.MicroTimestamp"}, 1709208000_000_000, NOON),
+    "zoned": (TEXT | {"title": "io.debezium.time.ZonedTimestamp"}, "2024-02-29T12:00:00Z", NOON.replace(tzinfo=dt.UTC)),
+    "time": (LONG | {"title": "io.debezium.time.MicroTime"}, 43200_000_000, NOON.time()),
+    "price": (optional(DECIMAL), "B88=", Decimal("19.99")),
+    "numeric": (DECIMAL | {"type": "number"}, 19.99, Decimal("19.99")),
+    "ratio": (
+        struct("io.debezium.data.VariableScaleDecimal", scale=INT, value=BYTES),
+        {"scale": 3, "value": "B88="},
+        Decimal("1.999"),
+    ),
+    "photo": (BYTES, "AAE=", b"\0\1"),
+    "days": ({"type": "array", "items": INT | {"title": "org.apache.kafka.connect.data.Date"}}, [19782], [NOON.date()]),
+    "tags": ({"type": "object", "connect.type": "map", "additionalProperties": TEXT}, {"a": "b"}, [("a", "b")]),
+}
+ROW, WRITTEN, EXPECTED = ({name: column[at] for name, column in COLUMNS.items()} for at in range(3))
+
+
+def send(broker, topic, schema, value):
+    rest = Rest(broker.console().url)
+    rest.call("PUT", f"/config/{topic}-value", {"compatibility": "NONE"})
+    body = {"schemaType": "JSON", "schema": json.dumps(schema)}
+    id = rest.call("POST", f"/subjects/{topic}-value/versions", body)["id"]
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, id.to_bytes(5, "big") + json.dumps(value).encode(), key="k", partition=0)
+
+
+def fields(table):
+    return table.select([name for name in table.column_names if not name.startswith("__")]).to_pylist()
+
+
+def test_change_events(broker, topic, tmp_path):
+    row = optional(struct("db.orders.Value", **ROW))
+    source = struct("io.debezium.connector.postgresql.Source", connector=TEXT, ts_ms=LONG)
+    envelope = struct("db.orders.Envelope", before=row, after=row, source=source, op=TEXT, ts_ms=optional(LONG))
+    event = {"before": None, "after": WRITTEN, "source": {"connector": "postgresql", "ts_ms": 5}, "op": "c", "ts_ms": 6}
+    send(broker, topic, envelope, event)
+    for options in ({}, {"current_state": True}, {"value_format": "json-schema", "envelope": "debezium"}):
+        (found,) = fields(headwater.scan(topic, broker, **options).to_arrow())
+        assert list(found.items()) == list(EXPECTED.items())
+    headwater.export(topic, broker, tmp_path, columns=["day", "at", "price"])
+    assert fields(ds.dataset(tmp_path).to_table()) == [{name: EXPECTED[name] for name in ("day", "at", "price")}]
+
+
+def test_a_later_version_adds_a_date(broker, topic):
+    send(broker, topic, struct("Order", id=INT), {"id": 1})
+    send(broker, topic, struct("Order", id=INT, day=ROW["day"]), {"id": 2, "day": 19782})
+    assert fields(headwater.scan(topic, broker).to_arrow()) == [{"id": 1, "day": None}, {"id": 2, "day": NOON.date()}]
+
+
+def test_a_title_alone_makes_no_type(broker, topic):
+    schema = {"type": "object", "properties": {"day": {"type": "integer", "title": "io.debezium.time.Date"}}}
+    send(broker, topic, schema, {"day": 1, "more": True})
+    assert fields(headwater.scan(topic, broker).to_arrow()) == [{"day": 1, "more": True}]
