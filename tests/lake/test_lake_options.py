@@ -15,14 +15,15 @@ from support.lakes import Lake
 # Stored in another form than they are given, so `STORED_OPTIONS` does not have them.
 STORED_BY_HAND = {"start", "end", "current_state", "schema_registry"}
 PER_RUN = {"on_data_loss", "on_unknown_order", "catalog", "storage_options", "batch_size", "threads", "config"}
-REFUSED = {"grace", "sample", "lake"}
+REFUSED = {"grace", "sample", "lake", "search", "search_in"}
 
 
 def test_each_read_option_is_stored_or_per_run_or_refused() -> None:
     classified = [*reading.STORED_OPTIONS, *STORED_BY_HAND, *PER_RUN, *REFUSED]
     hint = "an option that changes the rows of a table belongs in `STORED_OPTIONS`"
     assert sorted(each.name for each in fields(ReadOptions)) == sorted(classified), hint
-    assert set(TableOptions.__annotations__) == set(classified) - REFUSED
+    # An export has its own `filter`, which can differ between topics.
+    assert {*TableOptions.__annotations__, "filter"} == set(classified) - REFUSED
 
 
 def test_each_stored_option_is_in_the_stored_form() -> None:

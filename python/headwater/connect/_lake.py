@@ -20,6 +20,7 @@ from headwater.connect._runner.delivery import await_topic
 from headwater.connect._runner.transfer import Output
 from headwater.connect._runner.worker import PipelineWorker
 from headwater.errors import ConfigError
+from headwater.lake._commits.rule_check import check_rules
 from headwater.lake._commits.transfer import Transfer
 from headwater.lake._formats.detection import open_table
 from headwater.lake._tables.table import Format
@@ -48,6 +49,9 @@ class LakeSink(Connector):
     format: Format | None = None
     partition_by: str | list[str] | None = None
     original_values: bool = False
+    drop: str | list[str] | None = None
+    hash: str | list[str] | None = None
+    filter: str | list[str] | None = None
     group: str | None = None
     commit_records: int | None = None
     merge: bool | None = None
@@ -139,6 +143,8 @@ def _export(
 
     exporter = lake.Exporter(cluster=clients.cluster, config=clients.for_scans, **sink._exporter_arguments())
     transfer = Transfer(sink.topic, exporter._settings, send_dead_letters, report, worker.warn)
+    if await_topic(worker, sink.topic):
+        check_rules(exporter._settings.rules, [transfer])
     while await_topic(worker, sink.topic):
         if not transfer.is_idle():
             transfer.catch_up(is_following=True)

@@ -129,6 +129,11 @@ def export(
             in UTC, by default `day`, and adds a column such as `time_month`. The time of the record is "__timestamp".
         original_values: also store each value as `__value`, and each decoded key as `__key_bytes`, so that
             `headwater copy` can send the records back. The table keeps this option.
+        drop: fields that the table never stores, such as `["email", "address.street"]`. It also removes them from an
+            existing table. `"shop.*:email"` only applies to these topics. It is an error if no topic has the field,
+            unless it ends in `?`. The table keeps its rules, and stores no bad record. Needs pyarrow.
+        hash: like `drop`, but stores the HMAC-SHA256 of each value, with the secret in `HEADWATER_HASH_SECRET`.
+        filter: only export the records that match, as in `scan`. Each condition can begin with `TOPIC:`.
         overwrite: replace a local Parquet export instead of continuing it. Only for one topic, like `retype`.
         retype: first give the table the types that hold all its values, or those of `value_schema`, and repair its bad
             rows. Numbers and times only become text if `value_schema` says so, as in "code string, ...". This rewrites

@@ -19,6 +19,7 @@ from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._runtime.clients import Clients
 from headwater.errors import MisuseError
 from headwater.lake._formats.detection import Location
+from headwater.lake._rule_options import Rule, parse_rules
 from headwater.lake._state.partitioning import Partitioning, parse_partition_by
 from headwater.lake._tables.data_files import Encoding
 from headwater.lake._tables.table import Format
@@ -38,6 +39,9 @@ class WriteOptions:
     format: Format | None = None
     partition_by: str | Sequence[str] | None = None
     original_values: bool = False
+    drop: str | Sequence[str] | None = None
+    hash: str | Sequence[str] | None = None
+    filter: str | Sequence[str] | None = None
     overwrite: bool = field(default=False, metadata=_NOT_FOR_SINKS)
     retype: bool = field(default=False, metadata=_NOT_FOR_SINKS)
     dead_letters: str | None = field(default=None, metadata=_NOT_FOR_SINKS)
@@ -55,6 +59,9 @@ class ExportOptions(TableOptions, total=False):
     format: Format | None
     partition_by: str | Sequence[str] | None
     original_values: bool
+    drop: str | Sequence[str] | None
+    hash: str | Sequence[str] | None
+    filter: str | Sequence[str] | None
     overwrite: bool
     retype: bool
     dead_letters: str | None
@@ -94,6 +101,7 @@ class Settings:
     # Without this cache, each commit would connect to the registry, and fetch the same schemas again.
     schemas: SchemaCache
     partitioning: Partitioning
+    rules: list[Rule]
     retention_seconds: float | None
     # Whether the table is one of those in a folder or a namespace, whose options cannot suit each topic.
     is_one_of_many: bool = False
@@ -115,6 +123,11 @@ class Settings:
             clients=clients,
             schemas=SchemaCache(read.schema_registry, keeps_own=False),
             partitioning=parse_partition_by(write.partition_by),
+            rules=[
+                *parse_rules("drop", write.drop),
+                *parse_rules("hash", write.hash),
+                *parse_rules("filter", write.filter),
+            ],
             retention_seconds=None if write.retention is None else seconds("retention", write.retention, DAY_SECONDS),
         )
 

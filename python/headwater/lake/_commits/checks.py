@@ -83,8 +83,9 @@ def check_current_state(table: Table, first: State, settings: Settings) -> None:
             hint="leave it out; for an earlier state, use a scan with `current_state=True` and this `end`",
             arguments={"end": None, "current_state": None},
         )
-    if settings.write.original_values:
-        raise MisuseError("`original_values` needs a table with all records", arguments={"original_values": None})
+    for name, is_given in [("original_values", first.reading.has_originals), ("filter", first.reading.filter)]:
+        if is_given:
+            raise MisuseError(f"`{name}` does not apply to the current state", arguments={name: None})
     if settings.retention_seconds is not None:
         raise MisuseError("`retention` would delete rows that are still current", arguments={"retention": None})
     if first.partitioning.levels and not table.lists_files:

@@ -7,14 +7,22 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from headwater._headwater import Migration, Retyping, TableRows
+from headwater._headwater import Migration, Retyping, TableColumns, TableRows
 from headwater._runtime.waits import waiting
 from headwater.errors import MisuseError
 from headwater.lake._messages import listed, log
 from headwater.lake._records.bad_records import warn_about_bad_rows
 from headwater.lake._records.column_warnings import warn_about_mixed_meanings, warn_about_new_columns
-from headwater.lake._records.columns import ERROR_COLUMNS, becoming_text, changed_types, hidden_columns, with_columns
+from headwater.lake._records.columns import (
+    ERROR_COLUMNS,
+    becoming_text,
+    changed_types,
+    hidden_columns,
+    with_columns,
+    with_rules,
+)
 from headwater.lake._records.feed import Feed, types_of, with_ordering_columns
+from headwater.lake._state.rules import covers
 from headwater.lake._state.state import Flaw, State
 from headwater.lake._stores.store import SLOW_SECONDS
 from headwater.lake._tables.data_files import Encoding, committing
@@ -31,6 +39,8 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
             hint="export to a new table with `value_format`",
             arguments={"retype": None, "value_format": None},
         )
+    if table.state and table.state.reading.rules != state.reading.rules:
+        raise MisuseError("`retype` cannot add rules", hint="add them in another export", arguments={"retype": None})
     files = sorted(table.files(), key=lambda file: (state.folder_path(file.folder), file.path))
     bad_files = [file for file in files if count_bad_rows(table, file, state)]
     # Another exporter may have passed the ends.
@@ -47,7 +57,9 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     warn_about_new_columns(table.state, state, after)
 
     def converted(rows: TableRows) -> TableRows:
-        return retyping.rows(migration.rows(rows))
+        hashed = _hashed_columns(state)
+        others = rows.convert(state.fields.without(hashed))
+        return _with_columns_of(retyping.rows(migration.rows(others)), rows, hashed)
 
     def repairs_rows(file: DataFile) -> bool:
         with Readers(table) as readers:
@@ -82,6 +94,8 @@ def _plan(
     # might no longer suit a folder, and a fixed column would round its numbers. A converted key, such as "1.5" from
     # `1.50`, might differ from the key of its next change.
     kept = [*state.partitioning.sources, *state.schema.fixed_columns, *([state.record.key] if state.has_keys else [])]
+    hashed = _hashed_columns(state)
+    kept += hashed
     record_columns = [*ERROR_COLUMNS, state.record.headers]
     while True:
         records = feed.next_records(state, ends, bad_rows="column", on_data_loss="warn")
@@ -91,11 +105,39 @@ def _plan(
             bad_rows = (rows for file in bad_files for rows in readers.fields(file, state, record_columns))
             records = with_ordering_columns(records.with_bad_rows(bad_rows), state)
             found = types_of(records, state, has_offsets=False)
-        retyping = records.retyping(state.fields, hidden_columns(state, found), state.has_keys)
+        retyping = records.retyping(
+            state.fields.without(hashed), [*hidden_columns(state, found), *hashed], state.has_keys
+        )
         # Numbers and times only become text if that type is chosen.
         texts = [name for name in becoming_text(state.fields, retyping.columns) if name not in kept]
         if not texts:
-            after = with_columns(state, table, found, retyping.columns)
+            fields = with_rules(retyping.columns, state.reading.rules)
+            after = with_columns(state, table, found, _in_stored_order(state.fields, fields) if hashed else fields)
             warn_about_mixed_meanings(state, after, found)
             return after, retyping
         kept += texts
+
+
+def _hashed_columns(state: State) -> list[str]:
+    """Returns the columns that have a hash at any level. They stay as they are, whatever type its value has."""
+    hashed = state.reading.rules.hashed
+    return [name for name in state.fields.names if any(covers(rule, name) or covers(name, rule) for rule in hashed)]
+
+
+def _in_stored_order(stored: TableColumns, retyped: TableColumns) -> TableColumns:
+    import pyarrow as pa
+
+    fields = {field.name: field for field in [*pa.schema(stored), *pa.schema(retyped)]}
+    return TableColumns(pa.schema(list(fields.values())))
+
+
+def _with_columns_of(rows: TableRows, other: TableRows, names: list[str]) -> TableRows:
+    if not names:
+        return rows
+    import pyarrow as pa
+
+    batch = pa.record_batch(rows)
+    source = pa.record_batch(other)
+    for name in names:
+        batch = batch.append_column(source.schema.field(name), source[name])
+    return TableRows(batch)

@@ -25,14 +25,16 @@ from headwater.lake._commits.retention import Expiry, prune
 from headwater.lake._commits.retype import retype
 from headwater.lake._errors import ConflictError, MissingFileError, TooManyChangesError
 from headwater.lake._formats.detection import open_table
-from headwater.lake._messages import log, warn
+from headwater.lake._messages import listed, log, warn
 from headwater.lake._options import Settings, WriteOptions
 from headwater.lake._progress import Progress
 from headwater.lake._records.bad_records import check_fits, naming_choices, warn_about_misfits
 from headwater.lake._records.column_warnings import warn_about_hidden_columns, warn_about_new_columns
-from headwater.lake._records.feed import Feed
+from headwater.lake._records.columns import field_paths
+from headwater.lake._records.feed import Feed, apply_rules
 from headwater.lake._records.plans import Plans, ends_of, fetching, pin
 from headwater.lake._records.recognition import warn_if_decodable
+from headwater.lake._rule_options import rules_of_topic
 from headwater.lake._state.partitioning import Level, Partitioning
 from headwater.lake._state.reading import Reading
 from headwater.lake._state.state import State
@@ -60,16 +62,17 @@ class Transfer:
         on_commit: Callable[[], object],
         warn_of_loss: Callable[[str], object] = warn_of_loss,
     ) -> None:
+        self.topic = topic
         self.progress = Progress()
         # The group with which the table holds the retention of its topic. None until `claim` has succeeded.
         self.hold: str | None = None
         self.settings = settings
         self._send_dead_letters = send_dead_letters
         self._on_commit = on_commit
-        self._plans = Plans(
-            topic, settings.cluster, settings.read, settings.schemas, keeps_mixed=settings.is_one_of_many
-        )
-        self._plans.given = replace(self._plans.given, has_originals=settings.write.original_values)
+        rules, filter = rules_of_topic(settings.rules, topic)
+        read = replace(settings.read, filter=filter)
+        self._plans = Plans(topic, settings.cluster, read, settings.schemas, keeps_mixed=settings.is_one_of_many)
+        self._plans.given = replace(self._plans.given, has_originals=settings.write.original_values, rules=rules)
         self._feed = Feed(
             self._plans, is_export=True, has_dead_letters=send_dead_letters is not None, warn_of_loss=warn_of_loss
         )
@@ -131,8 +134,8 @@ class Transfer:
         table = self.open()
         stored = table.state
         if stored and not (self._must_overwrite and table.can_overwrite):
-            checks.check_can_hold(stored, self._plans.topic)
-        earlier = stored.group if stored and stored.topic == self._plans.topic else None
+            checks.check_can_hold(stored, self.topic)
+        earlier = stored.group if stored and stored.topic == self.topic else None
         self.hold = self.settings.write.group or earlier or default_group
         if earlier not in (None, self.hold):
             log.warning(
@@ -158,16 +161,16 @@ class Transfer:
             # Whoever waits for one table sees the error. Their mistake, or a table that does not exist, needs no note.
             is_unattended = is_following or self.settings.is_one_of_many
             if not error.retriable and (is_unattended or (table.state and not isinstance(error, MisuseError))):
-                note_failure(table, self._plans.topic, error)
+                note_failure(table, self.topic, error)
             raise
         if self._may_have_failure:
             self._may_have_failure = False
-            note_failure(table, self._plans.topic, None)
+            note_failure(table, self.topic, None)
 
     def unread_offsets(self) -> Offsets:
         """Returns where the export would continue, also if it cannot load its table."""
         state = self._table.state if self._table else None
-        if state and state.topic == self._plans.topic:
+        if state and state.topic == self.topic:
             return pin(self._plans.plan(Reading(partitions=state.reading.partitions), state.position.checkpoint))
         return pin(self._plans.plan(Reading(partitions=self._plans.given.partitions), self.settings.read.start))
 
@@ -350,6 +353,8 @@ class Transfer:
         self._on_commit()
 
         warn_about_misfits(after, records, commit.bad_rows)
+        if table.lists_files and outdated and (dropped := _dropped_fields(before, after)):
+            log.warning("earlier versions of the table still have %s, until they expire", listed(dropped))
         if changed and self._table and not self._table.lists_files:
             warn_about_hidden_columns(self._table.name, after)
         if commit.expired_rows and (level := after.partitioning.time_level):
@@ -412,7 +417,7 @@ class Transfer:
                 done, uncommitted=done.uncommitted + len(rows), dead_letters=done.dead_letters + len(bad)
             )
             if rows:
-                yield rows
+                yield apply_rules(rows, state.reading.rules)
 
 
 def _batches(records: ExportPlan, *, with_records: bool) -> Iterator[TableRows]:
@@ -423,11 +428,13 @@ def _batches(records: ExportPlan, *, with_records: bool) -> Iterator[TableRows]:
 def _needs_commit(table: Table, state: State) -> bool:
     """Returns whether a table needs a commit even if it gets no records."""
     if table.state:
-        return bool(table.gap) or (table.state.position, table.state.group) != (state.position, state.group)
+        stored = table.state
+        has_changed = (stored.position, stored.group) != (state.position, state.group)
+        return bool(table.gap) or has_changed or stored.reading.rules != state.reading.rules
     # If the options name inferred fields, the table can only be created when a record has them.
     partitions_by_field = any(source != state.record.timestamp for source in state.partitioning.sources)
     names_fields = state.reading.columns is not None or partitions_by_field
-    return not (names_fields and state.reading.infers_fields)
+    return not (state.reading.rules or (names_fields and state.reading.infers_fields))
 
 
 def _changed_columns(before: State, after: State) -> list[str]:
@@ -436,8 +443,14 @@ def _changed_columns(before: State, after: State) -> list[str]:
     return [f"{'.'.join(path)} {type}" for path, type in after.columns.types().items() if old.get(path) != type]
 
 
+def _dropped_fields(before: State, after: State) -> list[str]:
+    dropped = after.reading.rules.dropped
+    return sorted(dropped & field_paths(before.fields)) if dropped else []
+
+
 def _outdated_files(table: Table, before: State, after: State, changed: list[str]) -> list[DataFile]:
     """Returns the files that a commit of `after` must write again."""
     has_other_types = table.retyped(after) if table.has_schema else changed
     has_new_values = Migration(before.schema.inference, after.schema.inference).affects(after.fields)
-    return table.files() if has_other_types or has_new_values else []
+    has_dropped_fields = before.reading.has_had_rows and _dropped_fields(before, after)
+    return table.files() if has_other_types or has_new_values or has_dropped_fields else []

@@ -19,7 +19,7 @@ from typing import Any
 from headwater._clients.read_options import ReadOptions
 from headwater._clients.types import Offsets
 from headwater._display.notebook import note_once
-from headwater._headwater import ExportPlan, Loss
+from headwater._headwater import ExportPlan, Loss, TableColumns
 from headwater._runtime.checkpoints import warn_of_loss
 from headwater._sources.pushdown import intersect
 from headwater.errors import BrokerError, CorruptRecordError, MisuseError, StorageError
@@ -29,8 +29,10 @@ from headwater.lake._readers.pinned_files import lowest_values
 from headwater.lake._readers.selection import Bound, Selection
 from headwater.lake._readers.snapshot import Records, Snapshot, TableAddress, needed_fields
 from headwater.lake._records.bad_records import first_misfit, warn_about_bad_rows
+from headwater.lake._records.columns import with_rules
 from headwater.lake._records.feed import Feed, overlap
 from headwater.lake._records.plans import Plans, ends_of
+from headwater.lake._state.rules import Rules
 from headwater.lake._state.state import Flaw, Position, State
 from headwater.lake._tables.stored_rows import report_missing
 from headwater.lake._tables.table import CONFLICTS_MAX, DataFile
@@ -123,7 +125,8 @@ class _Pinning:
         if whole.reading.columns is None:
             record = whole.record
             constant = [name for name in (record.key, record.topic, record.headers) if name not in fields.names]
-            fields = fields.widen(tail.source.plan.select(constant))
+            of_record = TableColumns(tail.source.plan.select(constant))
+            fields = with_rules(fields.widen(of_record), Rules(whole.reading.rules.dropped))
         has_start = bool(selection.start.offsets) or selection.start.time_ms is not None
         return Snapshot(
             address=self._address,

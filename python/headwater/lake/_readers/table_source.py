@@ -28,9 +28,11 @@ from headwater.lake._readers.local_files import LocalFiles, local_files, needs_c
 from headwater.lake._readers.pinned_files import read_pinned
 from headwater.lake._readers.pinning import pin_rows
 from headwater.lake._readers.selection import Bound, Selection
-from headwater.lake._readers.snapshot import Snapshot, needed_fields
+from headwater.lake._readers.snapshot import Records, Snapshot, needed_fields
 from headwater.lake._records.columns import ERROR_COLUMNS
+from headwater.lake._records.feed import apply_rules
 from headwater.lake._records.plans import Plans
+from headwater.lake._state.rules import covers
 from headwater.lake._state.state import Flaw
 from headwater.lake._tables.table import DataFile
 
@@ -162,17 +164,21 @@ class TableSource(ProjectedSource):
                 meter.update(done, total)
                 yield selection.apply(rows)
 
-    def _tail(self) -> Iterator[TableRows]:
+    def _from_topic(self, records: Records | None, needed: TableColumns) -> Iterator[TableRows]:
+        """Yields records as an export would store them. Only the `needed` columns are hashed, and need the secret."""
+        rules = self._rows.whole.reading.rules
         with self._rows.address.explaining_losses(self._rows.stored):
-            yield from self._rows.tail.source.batches()
+            for rows in records.source.batches() if records else ():
+                names = [name for name in rows.columns.names if name in needed.names] if rules else []
+                yield apply_rules(TableRows(pa.record_batch(rows).select(names)), rules) if names else rows
 
     def batches(self, expected_rows: int | None = None) -> Iterator[pa.RecordBatch]:
         whole = self._rows.whole
         needed = needed_fields(self._fields, self._source_columns(self.projection) or whole.fields.names[:1])
         stored = self._history(self._rows.selection, [name for name in needed.names if name in whole.fields.names])
         derives_tombstones = TOMBSTONE in self.projection.sources and self._derived_columns
-        head = self._rows.head.source.batches() if self._rows.head else ()
-        for batch in chain(head, map(TableRows, stored), self._tail()):
+        head = self._from_topic(self._rows.head, needed)
+        for batch in chain(head, map(TableRows, stored), self._from_topic(self._rows.tail, needed)):
             rows = pa.record_batch(batch.convert(needed, (whole.record.topic, whole.topic)))
             rows = _with_header_lists(rows, whole.record.headers)
             if derives_tombstones:
@@ -234,6 +240,9 @@ class TableSource(ProjectedSource):
         rows = self._rows
         projection = self.projection.only(columns)
         sources = self._source_columns(projection)
+        if any(covers(self.record.key, rule) for rule in rows.whole.reading.rules.paths):
+            # The topic has other keys than the table.
+            where = where._replace(keys=None)
         tail = rows.tail.narrow(sources, where)
         if where.newest is not None and self.record.timestamp in rows.whole.fields.names:
             # If the tail has that many rows, the older ones before it cannot be among the newest.

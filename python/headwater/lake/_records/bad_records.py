@@ -94,7 +94,7 @@ def _error(problem: str, records: ExportPlan, state: State) -> CorruptRecordErro
             '`bad_rows="column"` needs `__value_raw` or `__key_raw` in `columns`, which store the fields that you have '
             "left out"
         )
-    hint = f"{change}; `dead_letters` sends such records to a topic; {keep}"
+    hint = f"{change}; `dead_letters` sends such records to a topic" + ("" if state.reading.rules else f"; {keep}")
     if records.inference and records.inference.has_data_keys:
         hint += _DATA_KEYS_HINT
     return CorruptRecordError(problem, hint=hint, arguments=_ARGUMENTS)

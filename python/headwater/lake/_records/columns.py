@@ -12,12 +12,16 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from headwater._headwater import Inference, Migration, TableColumns
+from headwater._process.extras import require
 from headwater._sources.names import ACTION, ALL_FIELDS, DECODED, KEY_ERRORS, TOMBSTONE, VALUE_ERRORS
 from headwater.errors import MisuseError
-from headwater.lake._state.state import State
+from headwater.lake._messages import listed
+from headwater.lake._state.rules import Rules, covers
+from headwater.lake._state.state import State, only
 from headwater.lake._tables.table import TableSchema
 
 ERROR_COLUMNS = VALUE_ERRORS + KEY_ERRORS
+_RAW_COLUMNS = (DECODED.value, "__key_bytes", *ERROR_COLUMNS)
 _TEXT_TYPES = ("string", "variant")
 _NEITHER_NUMBER_NOR_TIME = (*_TEXT_TYPES, "boolean", "binary", "struct", "array", "map")
 
@@ -92,9 +96,12 @@ def next_columns(state: State, table: TableSchema, found: RecordTypes, *, stores
     if not state.reading.has_had_rows:
         state = state.with_schema(columns=TableColumns(), original_columns=None, inference=None, time_types={})
         state = state.with_reading(has_had_rows=found.has_rows)
+    state = _without_dropped(state)
+    stores_bad_rows = stores_bad_rows and not state.reading.rules
     hidden = [*hidden_columns(state, found), *(() if stores_bad_rows else ERROR_COLUMNS)]
     migrated = Migration(state.schema.inference, _inference_after(state, found)).columns(state.fields)
-    fields = migrated.widen(found.columns.without(hidden))
+    fields = migrated.widen(with_rules(found.columns.without(hidden), state.reading.rules))
+    _check_rules(state, table, fields)
     if found.has_rows and "__type" not in fields.names:
         state = state.with_schema(record_type=next(iter(state.schema.record_types), found.record_type))
     after = with_columns(state, table, found, fields)
@@ -106,7 +113,7 @@ def next_columns(state: State, table: TableSchema, found: RecordTypes, *, stores
 def with_columns(state: State, table: TableSchema, found: RecordTypes, fields: TableColumns) -> State:
     """Returns the state of a table that has these fields, and has seen the records."""
     known = types_by_name(fields)
-    new = types_by_name(found.columns)
+    new = types_by_name(with_rules(found.columns, state.reading.rules))
     time_types = {name: type for name, type in new.items() if "timestamp" in type or "duration" in type}
     time_types |= {name: type for name, type in state.schema.time_types.items() if name in known and name not in new}
     state = state.with_schema(inference=_inference_after(state, found), time_types=time_types)
@@ -126,11 +133,76 @@ def restricted(state: State, after: State, table: TableSchema, found: RecordType
     return state.with_schema(declared_types=declared, fixed_columns=(*state.schema.fixed_columns, *inexact))
 
 
+def with_rules(columns: TableColumns, rules: Rules) -> TableColumns:
+    """Returns the columns without the dropped fields, and with text for the hashed ones."""
+    if not rules:
+        return columns
+    require("pyarrow", "lake")
+    from headwater.lake._records.masking import masked_columns
+
+    return masked_columns(columns, rules)
+
+
+def _without_dropped(state: State) -> State:
+    """Removes the fields that a new rule drops from the stored columns."""
+    schema = state.schema
+    fields = with_rules(schema.fields, Rules(state.reading.rules.dropped))
+    if fields.types() == schema.fields.types():
+        return state
+    if schema.original_columns and fields.types() != only(schema.fields, fields.names).types():
+        raise MisuseError(
+            "cannot drop a nested field from a table that has renamed columns",
+            hint="drop the whole column, or export to a new table",
+        )
+    return state.with_schema(
+        columns=schema.columns_of(fields) if schema.original_columns else fields,
+        original_columns=schema.original_columns and fields,
+        declared_types={name: type for name, type in schema.declared_types.items() if name in fields.names},
+    )
+
+
+def _check_rules(state: State, table: TableSchema, fields: TableColumns) -> None:
+    """Rejects a table that would have a dropped or hashed value in another form."""
+    rules = state.reading.rules
+    if not rules:
+        return
+    arguments = dict.fromkeys(["drop", "hash", "columns", "original_values", "value_format", "exclude"])
+    if state.reading.has_had_rows and not state.reading.has_fields:
+        hint = "name their `value_format`, limit the rules to other topics with `TOPIC:`, or `exclude` this one"
+        raise MisuseError(
+            "`drop` and `hash` need values with fields, but these have none", hint=hint, arguments=arguments
+        )
+    if raw := [name for name in _RAW_COLUMNS if name in fields.names]:
+        raise MisuseError(
+            f"the table would still have the dropped or hashed fields in {listed([f'`{name}`' for name in raw])}",
+            hint="leave these out of `columns`, and omit `original_values`; if they are stored, add them to `drop`",
+            arguments=arguments,
+        )
+    identity = (
+        DECODED.partition,
+        DECODED.offset,
+        DECODED.timestamp,
+        ACTION,
+        *([DECODED.key] if state.has_keys else []),
+    )
+    if needed := [name for name in identity if any(covers(name, rule) for rule in rules.paths)]:
+        raise MisuseError(f"`drop` and `hash` do not apply to `{needed[0]}`", arguments=arguments)
+    stored = table.state
+    if stored and stored.reading.has_had_rows:
+        new = rules.hashed - stored.reading.rules.hashed
+        if clear := [rule for rule in new if any(covers(rule, path) for path in field_paths(state.fields))]:
+            hint = "`drop` it, or export to a new table"
+            raise MisuseError(f"the table already has `{min(clear)}` without a hash", hint=hint, arguments=arguments)
+
+
 def _inference_after(state: State, found: RecordTypes) -> Inference | None:
-    if not found.inference:
-        return state.schema.inference
-    inference = found.inference.without_counts()
-    return inference.only_of(state.reading.columns or ()) if state.reading.leaves_out_fields else inference
+    inference = found.inference or state.schema.inference
+    if inference is None:
+        return None
+    # A hash is text whatever its value was, and the names inside a dropped field can be data.
+    paths = state.reading.rules.paths
+    inference = inference.without_counts().without([*([path] for path in paths), *(path.split(".") for path in paths)])
+    return inference.only_of(state.reading.columns or ()) if state.reading.selects_fields else inference
 
 
 def _check_chosen_json(old: TableColumns, new: TableColumns) -> None:
@@ -141,6 +213,12 @@ def _check_chosen_json(old: TableColumns, new: TableColumns) -> None:
                 f"column `{'.'.join(path)}` cannot change from string to variant without changing values",
                 hint="keep it a `string`, or convert the stored values with `retype=True`",
             )
+
+
+def field_paths(columns: TableColumns) -> set[str]:
+    """Returns the fields of all levels as rules name them."""
+    types = columns.types()
+    return {".".join(name for at, name in enumerate(path) if types.get(path[:at]) != "array") for path in types}
 
 
 def types_by_name(columns: TableColumns) -> dict[str, str]:

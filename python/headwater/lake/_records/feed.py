@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from headwater._clients.types import Offsets
-from headwater._headwater import ExportPlan, Loss, TableColumns
+from headwater._headwater import ExportPlan, Loss, TableColumns, TableRows
 from headwater._process import user_warnings
 from headwater._runtime.checkpoints import accept, describe_expired_keys, warn_of_loss
 from headwater._runtime.waits import waiting
@@ -19,6 +19,7 @@ from headwater.lake._records.plans import Plans, at_time, ends_of, fetching, pin
 from headwater.lake._records.recognition import recognized, with_known_formats
 from headwater.lake._state.partitioning import Partitioning
 from headwater.lake._state.reading import Reading, Unchosen, check_unchanged
+from headwater.lake._state.rules import Rules
 from headwater.lake._state.state import Current, Flaw, Position, Schema, State
 from headwater.lake._stores.store import SLOW_SECONDS
 from headwater.lake._tables.stored_rows import inexact_fields
@@ -196,6 +197,9 @@ class Feed:
             bad_rows = "column"
         elif self.is_export and state.reading.leaves_out_fields:
             bad_rows = "fail"
+        elif state.reading.rules and self.plans.given.bad_rows != "column":
+            # The table has no column for the reason, so a query would get a row of nulls unasked.
+            bad_rows = "fail"
         records = self.next_records(state, ends, bad_rows, self._on_data_loss(state))
         # Until a table has had a row, its columns decide nothing.
         stored = state.schema if state.reading.has_had_rows else Schema()
@@ -204,6 +208,15 @@ class Feed:
             raise OffsetError(f"the topic `{state.topic}` was recreated while it was read", retriable=True)
         self.accept(records.losses, state)
         return records
+
+
+def apply_rules(rows: TableRows, rules: Rules) -> TableRows:
+    """Gives new records the form that `columns.with_rules` describes."""
+    if not rules:
+        return rows
+    from headwater.lake._records.masking import masked
+
+    return masked(rows, rules)
 
 
 def check_topic(state: State, topic: str) -> None:

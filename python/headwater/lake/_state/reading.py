@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import operator
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Any, TypeAlias
 
@@ -14,6 +14,7 @@ from headwater._clients.read_options import CHANGES, NO_FORMAT, ReadOptions
 from headwater._sources.names import ALL_FIELDS, DECODED, KEY_ERRORS, OPTIONAL_COLUMNS, RAW, VALUE_ERRORS, RecordColumns
 from headwater.errors import MisuseError
 from headwater.lake._state.document import Document, JsonObject
+from headwater.lake._state.rules import Rules
 
 
 class Pending(Enum):
@@ -56,7 +57,7 @@ _ENVELOPES: dict[str | Pending | None, str] = {
 # These must match the first records of the table.
 _FORMATS = ("value_format", "key_format", "envelope")
 # Another value would mix two meanings in one table.
-_FIXED = ("csv_delimiter", "partitions", "isolation_level")
+_FIXED = ("csv_delimiter", "partitions", "isolation_level", "filter")
 # The table stores a new value with its next records.
 _CHANGEABLE = ("value_schema", "key_schema", "bad_rows", "columns", "include_metadata")
 STORED_OPTIONS = _FORMATS + _FIXED + _CHANGEABLE
@@ -98,6 +99,8 @@ class Reading:
     has_originals: bool = False
     partitions: tuple[int, ...] | None = None
     isolation_level: str | None = None
+    filter: str | None = None
+    rules: Rules = field(default_factory=Rules)
     # The table only has records from the first time up to the second, in ms.
     times: tuple[int | None, int | None] = (None, None)
     # Whether the table has ever had a row; see `stage`.
@@ -146,7 +149,12 @@ class Reading:
 
     @property
     def leaves_out_fields(self) -> bool:
-        """Whether the bytes of a bad key or value would show the fields that `columns` does not select."""
+        """Whether the bytes of a bad key or value would show fields that the table must not have."""
+        return bool(self.rules) or self.selects_fields
+
+    @property
+    def selects_fields(self) -> bool:
+        """Whether `columns` leaves out fields of the keys or values."""
         names = {*(self.columns or ()), *self.original_columns}
         of_key = {name for name in names if name.startswith(f"{DECODED.key}.")}
         of_value = names - of_key - {*OPTIONAL_COLUMNS, *KEY_ERRORS}
@@ -174,6 +182,7 @@ class Reading:
             self._taking(given, _CHANGEABLE),
             needs_registry=given.needs_registry or self.needs_registry,
             has_originals=given.has_originals or self.has_originals,
+            rules=self.rules.with_more(given.rules),
         )
 
     def continued(self, given: Reading) -> Reading:
@@ -221,6 +230,7 @@ class Reading:
                 )
 
     def to_json(self) -> JsonObject:
+        added = {"originals": self.has_originals, "filter": self.filter, "rules": self.rules and self.rules.to_json()}
         return {
             "values": {"format": self.value_format, "schema": _schema_to_json(self.value_schema)},
             "keys": {"format": self.key_format, "schema": _schema_to_json(self.key_schema)},
@@ -236,7 +246,7 @@ class Reading:
             "start_ms": self.times[0],
             "end_ms": self.times[1],
             "provisional": not self.has_had_rows,
-        } | ({"originals": True} if self.has_originals else {})
+        } | {name: value for name, value in added.items() if value}
 
     @staticmethod
     def from_json(stored: Document) -> Reading:
@@ -262,6 +272,8 @@ class Reading:
             has_originals=bool(stored.added("originals", bool)),
             partitions=stored.optional_array("partitions", int),
             isolation_level=stored.optional("isolation", str),
+            filter=stored.added("filter", str),
+            rules=Rules.from_json(stored.group("rules")) if "rules" in stored.fields else Rules(),
             times=(stored.optional("start_ms", int), stored.optional("end_ms", int)),
             has_had_rows=not stored.value("provisional", bool),
         )

@@ -19,6 +19,7 @@ from headwater._headwater import pinned
 from headwater._runtime.waits import interruptible, waiting
 from headwater._runtime.worker import Goal, Worker
 from headwater.errors import HeadwaterError, MisuseError
+from headwater.lake._commits.rule_check import check_rules
 from headwater.lake._commits.transfer import Transfer
 from headwater.lake._formats.detection import open_lake
 from headwater.lake._formats.locations import table_of_topic
@@ -64,6 +65,7 @@ class ExportWorker(Worker):
         # The goals that were handed to the topics.
         self._taken_goals: list[Goal] = []
         self._has_looked_up = False
+        self._has_checked_rules = False
         self._lookup_at = -math.inf
         self._changed = threading.Event()
         # The counts of the topics that are gone.
@@ -165,6 +167,9 @@ class ExportWorker(Worker):
         is_active = needs_lookups and (self.is_following or self._taken_goals or goals)
         if is_active and ((goals and not self._only) or time.monotonic() >= self._lookup_at):
             self._look_up(shared)
+        if shared.rules and not self._has_checked_rules and (goals or self.is_following):
+            check_rules(shared.rules, [topic.transfer for topic in self._topics.values()])
+            self._has_checked_rules = True
         self._taken_goals += goals
         for topic in self._topics.values() if goals else ():
             topic.add_goals(goals)

@@ -1,0 +1,78 @@
+"""Finds a misspelled rule before the first commit, which would otherwise store what the rule was meant to remove."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from headwater._display import notebook
+from headwater._headwater import Plan, TableColumns
+from headwater._runtime.waits import interruptible, waiting
+from headwater.errors import HeadwaterError, MisuseError
+from headwater.lake._commits.transfer import Transfer
+from headwater.lake._records.columns import field_paths
+from headwater.lake._rule_options import Rule
+from headwater.lake._stores.store import SLOW_SECONDS
+
+
+def check_rules(rules: Sequence[Rule], transfers: Sequence[Transfer]) -> None:
+    """Raises a `MisuseError` for a rule that has no topic, or whose field is in none of its topics and tables."""
+    unseen = {rule: rule.required_fields for rule in rules if not rule.is_optional}
+    for rule in unseen:
+        if not any(rule.applies_to(each.topic) for each in transfers):
+            raise _error(rule, f"the export has no topic that matches `{rule.topics}`")
+    # A later run finds its rules in the tables, and need not read a topic.
+    for find in (_in_table, _in_topic):
+        for transfer in transfers:
+            open_rules = [rule for rule, fields in unseen.items() if fields and rule.applies_to(transfer.topic)]
+            try:
+                for rule, found in find(transfer, open_rules) if open_rules else ():
+                    unseen[rule] -= found
+            except HeadwaterError as error:
+                # The round of one of many topics reports its error.
+                if error.retriable or not transfer.settings.is_one_of_many:
+                    raise
+    for rule, fields in unseen.items():
+        if fields:
+            raise _error(rule, f"no record of its topics has the field `{min(fields)}`")
+
+
+def _in_table(transfer: Transfer, rules: list[Rule]) -> Iterator[tuple[Rule, set[str]]]:
+    state = transfer.open().state
+    transfer.close()
+    for rule in rules if state else ():
+        assert state is not None
+        if rule.option != "filter":
+            yield rule, {*field_paths(state.fields), *state.reading.rules.paths}
+        elif rule.text in (state.reading.filter or ""):
+            yield rule, rule.required_fields
+
+
+def _in_topic(transfer: Transfer, rules: list[Rule]) -> Iterator[tuple[Rule, set[str]]]:
+    state = transfer.open().state
+    transfer.close()
+    read = transfer.settings.read
+    options = state.reading.applied_to(read) if state and state.reading.has_had_rows else read
+    options = replace(options, columns=None, filter=None, start=None, current_state=None, bad_rows="column")
+    found: dict[str, set[str]] = {}
+    for rule in rules:
+        # A filter tests a change event as it is.
+        envelope = "none" if rule.option == "filter" else options.envelope
+        if envelope not in found:
+            plan = Plan(transfer.topic, transfer.settings.cluster, replace(options, envelope=envelope))
+            with (
+                notebook.quiet(),
+                interruptible(),
+                waiting(f"the fields of `{transfer.topic}`", after=6 * SLOW_SECONDS),
+            ):
+                found[envelope] = field_paths(TableColumns(plan))
+        yield rule, found[envelope]
+
+
+def _error(rule: Rule, problem: str) -> MisuseError:
+    hint = "check the spelling"
+    if rule.option != "filter":
+        hint += f"; if the field only appears later, write `{rule.text}?`"
+    return MisuseError(
+        f"`{rule.option}` has a rule for `{rule.text}`, but {problem}", hint=hint, arguments={rule.option: None}
+    )

@@ -1,0 +1,64 @@
+"""The options `drop`, `hash` and `filter`, each of whose rules can be limited to some topics."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Literal, NamedTuple
+
+from headwater._headwater import FieldFilter, selected_topics
+from headwater._process.extras import require
+from headwater.errors import MisuseError
+from headwater.lake._state.rules import Rules, fingerprint_of, given_secret
+
+_Option = Literal["drop", "hash", "filter"]
+_SCOPED = re.compile(r"(?:([A-Za-z0-9._*-]+):)?\s*(.*?)\s*", re.DOTALL)
+
+
+class Rule(NamedTuple):
+    option: _Option
+    # A name or a pattern.
+    topics: str
+    # The path of a field, or the conditions of a filter.
+    text: str
+    is_optional: bool
+
+    def applies_to(self, topic: str) -> bool:
+        return topic in selected_topics([topic], [self.topics], [])
+
+    @property
+    def required_fields(self) -> set[str]:
+        """What one of its topics must have. Of a filter, these are the first names of its paths into the value."""
+        if self.option != "filter":
+            return set() if self.is_optional else {self.text}
+        return {path[0] for path, *_ in FieldFilter(self.text).conditions} - {"__key", "__value", "$"}
+
+
+def parse_rules(option: _Option, given: str | Sequence[str] | None) -> list[Rule]:
+    texts = [given] if isinstance(given, str) else given or []
+    if not (isinstance(texts, Sequence) and all(isinstance(text, str) for text in texts)):
+        raise MisuseError(f"`{option}` expects a text or a list of texts", arguments={option: None})
+    rules = []
+    for topics, text in (match.groups() for match in map(_SCOPED.fullmatch, texts) if match):
+        if option == "filter":
+            FieldFilter(text)
+            rules.append(Rule(option, topics or "*", text, is_optional=False))
+        elif path := text.removesuffix("?"):
+            require("pyarrow", "lake")
+            rules.append(Rule(option, topics or "*", path, is_optional=path != text))
+        else:
+            raise MisuseError(f"`{option}` needs a field, such as `email` or `shop.*:email`", arguments={option: None})
+    if option == "hash" and rules:
+        given_secret()
+    return rules
+
+
+def rules_of_topic(rules: Sequence[Rule], topic: str) -> tuple[Rules, str | None]:
+    """Returns what the table of a topic drops and hashes, and its filter."""
+
+    def texts(option: _Option) -> list[str]:
+        return [rule.text for rule in rules if rule.option == option and rule.applies_to(topic)]
+
+    hashed = frozenset(texts("hash"))
+    fingerprint = fingerprint_of(given_secret()) if hashed else None
+    return Rules(frozenset(texts("drop")), hashed, fingerprint), " and ".join(texts("filter")) or None

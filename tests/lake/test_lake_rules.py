@@ -1,0 +1,199 @@
+"""What a rule drops, hashes or filters never reaches a table."""
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import headwater
+import pytest
+from headwater import connect, lake
+from headwater.errors import CorruptRecordError, MisuseError
+from support.lakes import Lake, stored_bytes
+from support.server import headwater as command
+
+pytestmark = pytest.mark.strict_warnings
+
+SECRET = "a secret of some length"
+EMAIL = "ann@example.com"
+ORDER = {"email": EMAIL, "city": "Oslo", "to": {"zip": "0150", "email": EMAIL}, "items": [{"sku": 1, "email": EMAIL}]}
+
+
+@pytest.fixture(autouse=True)
+def secret(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HEADWATER_HASH_SECRET", SECRET)
+
+
+def hashed(text: str) -> str:
+    return hmac.new(SECRET.encode(), text.encode(), "sha256").hexdigest()
+
+
+def send_text(table: Lake, value: str | None, key: str | None = None) -> None:
+    with headwater.Producer(table.target) as producer:
+        producer.produce(table.topic, value, key=key, partition=0)
+
+
+def test_rules_are_stored_and_apply_to_queries(local: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    local.send([ORDER, ORDER | {"city": "Rome"}])
+    local.export(drop=["to.email", "items.email"], hash="email", filter="city = Oslo")
+    local.send([ORDER, ORDER | {"city": "Rome"}])
+    local.export()
+    local.send([ORDER | {"to": None, "items": None}, ORDER | {"city": "Rome"}])
+    stored = {"email": hashed(EMAIL), "to": {"zip": "0150"}, "items": [{"sku": 1}]}
+    assert local.read().select(list(stored)).to_pylist() == [stored] * 2
+    assert local.scan().select(list(stored)).to_pylist() == [stored, stored, stored | {"to": None, "items": None}]
+    content = stored_bytes(local.to)
+    assert not [text for text in (EMAIL, SECRET, "Rome") if text.encode() in content]
+
+    # Only a query that hashes new records needs the secret.
+    monkeypatch.delenv("HEADWATER_HASH_SECRET")
+    query = f'SELECT {{}} FROM "{local.topic}"'
+    assert headwater.sql(query.format("count(*), max(city)"), local.target, lake=local.to).fetchall() == [(3, "Oslo")]
+    assert len(local.scan(end=2)) == 2
+    with pytest.raises(MisuseError, match="needs a secret"):
+        headwater.scan(local.topic, local.target, lake=local.to).to_arrow()
+    monkeypatch.setenv("HEADWATER_HASH_SECRET", SECRET.upper())
+    with pytest.raises(MisuseError, match="another secret"):
+        local.export()
+
+
+def test_a_hash_does_not_depend_on_the_inferred_type(directory: Lake) -> None:
+    for value in (17, "17", None, "1990-01-02", True):
+        directory.send([{"id": value, "ids": [value]}])
+        directory.export(hash=["id", "ids"])
+    expected = [hashed("17"), hashed("17"), None, hashed("1990-01-02"), hashed("true")]
+    assert directory.column("id") == expected
+    assert directory.column("ids") == [[each] for each in expected]
+    directory.send([{"id": 1.5}])
+    with pytest.raises(MisuseError, match="cannot hash `id`"):
+        directory.export()
+
+
+def test_keys_headers_and_folders(directory: Lake) -> None:
+    directory.send([{"email": EMAIL}])
+    send_text(directory, f'{{"n": 1, "email": "{EMAIL}"}}', key=EMAIL)
+    directory.export(drop="__headers", hash=["email", "__key"], partition_by="email")
+    assert EMAIL.encode() not in stored_bytes(directory.to)
+    send_text(directory, '{"n": 2}', key=EMAIL)
+    query = f"""SELECT n FROM "{directory.topic}" WHERE __key = '{hashed(EMAIL)}' ORDER BY n"""
+    assert headwater.sql(query, directory.target, lake=directory.to).fetchall() == [(1,), (2,)]
+    assert "__headers" not in directory.scan().column_names
+
+
+@pytest.mark.parametrize("bad", [f'{{"n": "x", "email": "{EMAIL}"}}', f'{{"email": "{EMAIL}', f'["{EMAIL}"]'])
+def test_a_bad_record_stops_the_table_or_is_a_dead_letter(directory: Lake, bad: str) -> None:
+    directory.send([{"email": EMAIL}])
+    directory.export(drop="email")
+    send_text(directory, bad)
+    with pytest.raises(CorruptRecordError, match="`dead_letters`") as stop:
+        directory.export(bad_rows="column")
+    assert EMAIL not in str(stop.value)
+    assert EMAIL.encode() not in stored_bytes(directory.to)
+    assert directory.export(dead_letters=f"{directory.topic}-dead").dead_letters == 1
+    assert EMAIL.encode() not in stored_bytes(directory.to)
+
+
+def test_a_dropped_field_can_have_any_type_and_any_keys(directory: Lake) -> None:
+    for value in (1, {EMAIL: 1}, [EMAIL]):
+        directory.send([{"contacts": value}])
+        directory.export(drop="contacts")
+    assert EMAIL.encode() not in stored_bytes(directory.to)
+    directory.check_complete()
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+@pytest.mark.parametrize(
+    ("options", "problem"),
+    [
+        ({"drop": "emial"}, "no record of its topics has the field `emial`"),
+        ({"hash": "to.emial"}, "has the field `to.emial`"),
+        ({"drop": "other:email"}, "no topic that matches `other`"),
+        ({"filter": "citty != Rome"}, "has the field `citty`"),
+        ({"filter": "city"}, "`filter` expects"),
+        ({"filter": "city = Oslo", "current_state": True}, "`filter`"),
+        ({"drop": "email", "original_values": True}, "still have .* in `__value`"),
+        ({"drop": "email?", "value_format": "bytes"}, "need values with fields"),
+        ({"drop": "to.email?", "value_schema": "to string, ..."}, "cannot reach inside"),
+        ({"hash": "__offset?"}, "do not apply to `__offset`"),
+        ({"drop": [""]}, "needs a field"),
+    ],
+)
+def test_mistakes_store_nothing(directory: Lake, options: dict[str, Any], problem: str) -> None:
+    directory.send([ORDER])
+    with pytest.raises(MisuseError, match=problem):
+        directory.export(**options)
+    assert not list(Path(directory.to).rglob("*.parquet"))
+
+
+def test_rules_differ_between_topics(new_lake: Callable[..., Lake], tmp_path: Path) -> None:
+    orders = new_lake()
+    views = new_lake()
+    orders.send([{"email": EMAIL, "card": 1}])
+    views.send([{"email": EMAIL}, {"page": "x"}])
+    export = ["export", orders.topic, views.topic, "--to", str(tmp_path), "-b", orders.target]
+    assert b"`crad`" in command(*export, "--drop", "crad", check=False).stderr
+    assert not list(tmp_path.rglob("*.parquet"))
+    rules = ["--drop", f"card,phone?,{views.topic}:email", "--hash", f"{orders.topic}:email"]
+    command(*export, *rules, "--filter", f"{views.topic}: n = 0")
+    assert orders.column("email") == [hashed(EMAIL)]
+    assert views.column() == [0]
+    orders.send([{"phone": EMAIL}])
+    orders.export(value_format=None)
+    assert not {"card", "phone"} & {*orders.read().column_names}
+    assert EMAIL.encode() not in stored_bytes(tmp_path)
+
+
+def test_a_column_is_dropped_from_an_existing_table(local: Lake) -> None:
+    local.send([ORDER | {"stray": 1}])
+    local.export()
+    with pytest.raises(MisuseError, match="already has `email` without a hash"):
+        local.export(hash="email")
+    local.export(drop=["stray", "to.email"])
+    assert "stray" not in lake.describe_table(local.to).columns
+    local.send([ORDER | {"stray": 2}])
+    local.export()
+    for rows in (local.read(), local.scan()):
+        assert "stray" not in rows.column_names
+        assert rows["to"].to_pylist() == [{"zip": "0150"}] * 2
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+def test_raw_columns_of_an_existing_table_must_be_dropped_too(directory: Lake) -> None:
+    directory.send([{"email": EMAIL}] * 10)
+    send_text(directory, EMAIL)
+    directory.export()
+    with pytest.raises(MisuseError, match="in `__value_error`; `__value_raw`"):
+        directory.export(drop="email")
+    directory.export(drop=["email", "__value_error", "__value_raw"])
+    assert EMAIL.encode() not in stored_bytes(directory.to)
+
+
+def test_retype_keeps_the_rules(directory: Lake) -> None:
+    directory.send([{"id": 7, "email": EMAIL, "code": 404}])
+    directory.export(drop="email", hash="id")
+    directory.send([{"id": 8, "email": EMAIL, "code": "timeout"}])
+    directory.export(retype=True, value_schema="code string, ...")
+    assert (directory.column("id"), directory.column("code")) == ([hashed("7"), hashed("8")], ["404", "timeout"])
+    assert "email" not in directory.read().column_names
+
+
+def test_the_current_state(directory: Lake) -> None:
+    for n in range(2):
+        send_text(directory, f'{{"n": {n}, "email": "{EMAIL}", "card": 1}}', key="k")
+        directory.export(current_state=True, hash="email", drop="card")
+    assert directory.read().select(["n", "email"]).to_pylist() == [{"n": 1, "email": hashed(EMAIL)}]
+    assert "card" not in directory.read().column_names
+
+
+def test_a_sink(directory: Lake) -> None:
+    def run(field: str) -> None:
+        sink = connect.LakeSink(topic=directory.topic, to=directory.to, drop=[field])
+        connect.Runner({directory.topic: sink}, directory.target).catch_up()
+
+    directory.send([{"email": EMAIL}])
+    with pytest.raises(connect.PipelineError, match="`emial`"):
+        run("emial")
+    run("email")
+    assert "email" not in directory.read().column_names
