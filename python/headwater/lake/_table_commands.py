@@ -8,14 +8,34 @@ from datetime import datetime
 from json import dumps
 from typing import Any
 
+from headwater._display.html import counted
 from headwater._process.commands import FAILED
 from headwater._terminal import printable
+from headwater.lake._commits.erase import erase
 from headwater.lake._messages import listed
 from headwater.lake._status import TableStatus, status
 
 
 def main(*, action: str, **arguments: Any) -> int:
-    return _status(**arguments)
+    return _erase(**arguments) if action == "erase" else _status(**arguments)
+
+
+def _erase(*, location: str, filter: str, json: bool, **options: Any) -> int:
+    done = erase(location, filter, **options)
+    verb = "would erase" if options["dry_run"] else "erased"
+    summary = f"{verb} {counted(done.rows, 'row')} in {counted(done.files, 'file')}"
+    print(dumps(asdict(done), indent=2) if json else summary)
+    if not options["dry_run"]:
+        if done.has_history:
+            print(
+                "note: earlier versions of the table keep such rows; `--purge` deletes these versions", file=sys.stderr
+            )
+        print(
+            "note: the topic is unchanged, so `export --overwrite`, a rollback of the table, and records that are not "
+            "yet exported can bring such rows back",
+            file=sys.stderr,
+        )
+    return 0
 
 
 def _status(

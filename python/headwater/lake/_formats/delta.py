@@ -361,6 +361,16 @@ class DeltaTable(SharedTable):
     def stored_files(self) -> tuple[Store, list[str]]:
         return self.store, [path for path in self.store.paths() if is_own_data_path(self.metadata["id"], path)]
 
+    def path_in_store(self, file: DataFile) -> str:
+        return unquote(file.path)
+
+    def delete_history(self) -> None:
+        with self._loaded(self._version) as table:
+            removed = table.vacuum(retention_hours=0, dry_run=True, enforce_retention_duration=False)
+        # Whether `vacuum` decodes the paths of the log depends on its version.
+        paths = {*removed, *map(unquote, removed)} & self.store.paths()
+        self.store.delete_all(paths - set(map(self.path_in_store, self.entries())))
+
     def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
         paths = self.store.paths()
         # Another program may have added a file outside the store, by its URL.

@@ -63,7 +63,7 @@ from headwater.lake._formats.layout import (
     with_distinct_paths,
 )
 from headwater.lake._formats.partitioner import SharedPartitioner
-from headwater.lake._messages import warn
+from headwater.lake._messages import listed, warn
 from headwater.lake._state.document import Document, to_text
 from headwater.lake._state.state import Position, State
 from headwater.lake._stores.file_names import is_own_data_path, new_data_path
@@ -256,10 +256,27 @@ class IcebergTable(SharedTable):
         store = self.catalog.store
         return store, list(filter(self.is_own, store.paths()))
 
+    def path_in_store(self, file: DataFile) -> str:
+        return file.path.removeprefix(f"{self.name}/")
+
+    def delete_history(self) -> None:
+        assert self._table is not None
+        assert self.state is not None
+        before = self._table.metadata
+        if others := sorted(before.refs.keys() - {"main"}):
+            raise MisuseError(
+                f"the rows are erased, but the tags or branches {listed(others)} keep earlier versions",
+                hint="drop them, and repeat this",
+            )
+        if earlier := [each.snapshot_id for each in before.snapshots if each.snapshot_id != before.current_snapshot_id]:
+            _IcebergTransaction(self, self._table, self.state, deletes_replaced=False).remove_snapshots(earlier)
+            with self.errors("delete files of"):
+                delete_unused_files(self._table, before, lambda _: True)
+
     def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
         if isinstance(self.catalog, DirectoryCatalog):
             paths = self.catalog.store.paths()
-            return [file for file in files if file.path.removeprefix(f"{self.name}/") not in paths]
+            return [file for file in files if self.path_in_store(file) not in paths]
         io = self.io()
         with self.errors():
             found = ExecutorFactory.get_or_create().map(lambda file: io.new_input(file.path).exists(), files)
@@ -404,15 +421,18 @@ class _IcebergTransaction(Transaction):
                 raise ConflictError from None
             raise
 
+    def remove_snapshots(self, ids: list[int]) -> None:
+        # Require an unchanged head, because someone could be rolling the table back to one of them.
+        head = {"ref": "main", "snapshot-id": self._loaded.metadata.current_snapshot_id}
+        removal = update.RemoveSnapshotsUpdate.model_validate({"snapshot-ids": ids})
+        self._apply((removal,), (update.AssertRefSnapshotId.model_validate(head),))
+
     def _clean_up(self, before: TableMetadata) -> None:
         """Removes old snapshots and their files, if the export may. The commit is complete without this."""
         table = self._loaded
         try:
             if self._deletes_replaced and (expired := expired_snapshots(table.metadata, KEPT_SECONDS)):
-                # Require an unchanged head, because someone could be rolling the table back to one of them.
-                head = {"ref": "main", "snapshot-id": table.metadata.current_snapshot_id}
-                removal = update.RemoveSnapshotsUpdate.model_validate({"snapshot-ids": expired})
-                self._apply((removal,), (update.AssertRefSnapshotId.model_validate(head),))
+                self.remove_snapshots(expired)
             with self._table.errors("delete files of"):
                 delete_unused_files(table, before, lambda path: self._deletes_replaced or self._table.is_own(path))
         except StorageError as error:

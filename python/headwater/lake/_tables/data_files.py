@@ -109,6 +109,11 @@ class Commit:
             # Readers of a directory need at least one file, even if it has no rows.
             self._finish(Place(example_folder(self._state)))
 
+    def rebase(self, state: State) -> None:
+        """Continues with the version that the table has loaded since. It must have the same columns."""
+        self._state = state
+        self._transaction = self._table.begin(state, deletes_replaced=state.has_keys)
+
     def finish(self) -> None:
         """Commits the files that were written."""
         if self._table.state is None:

@@ -270,6 +270,14 @@ class Table(TableSchema, ABC):
         """
         return None
 
+    def path_in_store(self, file: DataFile) -> str:
+        """Returns the path that a file has in `stored_files`."""
+        return file.path
+
+    def delete_history(self) -> None:
+        """Deletes the files that only earlier versions list, whoever has written them. May raise `ConflictError`."""
+        return
+
     @abstractmethod
     def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
         """Returns the files that may be missing, with few requests."""

@@ -1,0 +1,157 @@
+"""A person can be erased from a table."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import headwater
+import pytest
+from headwater import lake
+from headwater.errors import MisuseError
+from headwater.lake._tables.data_files import Commit
+from pyiceberg.catalog.sql import SqlCatalog
+from support.lakes import Lake, stored_bytes
+from support.server import headwater as command
+
+pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
+
+EMAIL = "ann@example.com"
+ANN = {"email": EMAIL}
+BOB = {"email": "bob@example.com"}
+OF_ANN = f"email = {EMAIL}"
+
+
+def send_text(table: Lake, *values: str, key: str | None = None) -> None:
+    with headwater.Producer(table.target) as producer:
+        for value in values:
+            producer.produce(table.topic, value, key=key, partition=0)
+
+
+def test_erased_rows_stay_away(local: Lake) -> None:
+    for people in ([ANN, BOB], [ANN], [BOB]):
+        local.send(people)
+        local.export(partition_by="__timestamp")
+    has_history = local.format != "parquet"
+    assert lake.erase(local.to, OF_ANN, dry_run=True) == lake.Erasure(2, 2, has_history)
+    local.check_complete()
+    assert lake.erase(local.to, OF_ANN) == lake.Erasure(2, 2, has_history)
+    assert (EMAIL.encode() in stored_bytes(local.to)) == has_history
+    assert lake.erase(local.to, OF_ANN, purge=True) == lake.Erasure(0, 0, False)
+    assert EMAIL.encode() not in stored_bytes(local.to)
+
+    local.send([BOB])
+    assert local.export(retype=True, value_schema="n double, ...").records == 1
+    assert local.column() == local.scan()["n"].to_pylist() == [1, 3, 4]
+    assert lake.describe_table(local.to).records == 3
+
+
+def test_beside_an_export(local: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    local.send([ANN, BOB])
+    local.export()
+    append = Commit.append
+    later = [[BOB], [ANN, BOB]]
+    erasing = []
+
+    def append_and_export(commit: Commit, batches: Any) -> None:
+        append(commit, batches)
+        if commit.removed:
+            erasing.append(commit)
+            local.send(later.pop())
+            local.export()
+
+    monkeypatch.setattr(Commit, "append", append_and_export)
+    assert lake.erase(local.to, OF_ANN, purge=True).rows == 2
+    # No file was written twice.
+    assert len(set(erasing)) == 1
+    assert local.export().records == 0
+    assert local.column() == [1, 3, 4]
+    assert EMAIL.encode() not in stored_bytes(local.to)
+
+
+def test_the_last_rows(local: Lake) -> None:
+    local.send([ANN])
+    local.export()
+    assert lake.erase(local.to, OF_ANN, purge=True).rows == 1
+    assert local.column() == []
+    local.send([BOB])
+    local.export()
+    assert local.column() == [1]
+
+
+def test_bad_rows(directory: Lake) -> None:
+    directory.send([BOB | {"id": 1}] * 2)
+    directory.export(bad_rows="column")
+    of_ann = [
+        f'{{"email": "{EMAIL}", "i',
+        f'[{{"email":"{EMAIL}"}}]',
+        f"login of {EMAIL}.",
+        f'{{"email": ["{EMAIL}"]}}',
+    ]
+    others = [f"login of jo{EMAIL}", f"{EMAIL}.au", f'{{"email": "bob", "n": "{EMAIL}"}}', '[{"id": 70, "qty": 7}]']
+    send_text(directory, *of_ann, *others, '[{"id": 7}]')
+    directory.export()
+    assert lake.erase(directory.to, OF_ANN).rows == len(of_ann)
+    assert lake.erase(directory.to, "id = 7").rows == 1
+    assert sorted(filter(None, directory.column("__value_raw"))) == sorted(map(str.encode, others))
+    assert lake.status(directory.to, directory.target)[0].bad_rows == len(others)
+
+
+def test_a_table_of_bytes_and_a_table_of_originals(new_lake: Callable[..., Lake]) -> None:
+    raw = new_lake()
+    send_text(raw, json.dumps(ANN), json.dumps(BOB), f"login of {EMAIL}")
+    raw.export(value_format="bytes")
+    assert lake.erase(raw.to, OF_ANN).rows == 2
+    selected = new_lake()
+    selected.send([ANN, BOB])
+    selected.export(columns=["n"], original_values=True)
+    assert lake.erase(selected.to, OF_ANN).rows == 1
+    assert EMAIL.encode() not in stored_bytes(raw.to) + stored_bytes(selected.to)
+
+
+def test_conditions(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HEADWATER_HASH_SECRET", "a secret of some length")
+    directory.send([ANN | {"to": {"id": 17}, "items": [{"sku": "a"}, {"sku": "b"}]}, BOB | {"to": {"id": 18}}])
+    send_text(directory, '{"n": 2}', key="ann")
+    directory.export(hash="email")
+    counts = {OF_ANN: 1, "to.id >= 17": 2, "to.id = 17 and n = 1": 0, "items.sku = b": 1, "__key = ann": 1}
+    assert {text: lake.erase(directory.to, text, dry_run=True).rows for text in counts} == counts
+    for text, problem in {"emial != x": "no column `emial`", "email ~ ann": "is hashed", "": "expects a field"}.items():
+        with pytest.raises(MisuseError, match=problem):
+            lake.erase(directory.to, text)
+
+
+def test_the_current_state(local: Lake) -> None:
+    for key, n in (("ann", 0), ("bob", 1)):
+        send_text(local, f'{{"n": {n}}}', key=key)
+    local.export(current_state=True)
+    assert lake.erase(local.to, "__key = ann").rows == 1
+    send_text(local, '{"n": 2}', key="bob")
+    local.export()
+    assert local.column() == [2]
+
+
+def test_a_catalog_and_its_tags(directory: Lake, tmp_path: Path) -> None:
+    catalog = SqlCatalog("test", uri=f"sqlite:///{tmp_path}/catalog.db", warehouse=(tmp_path / "files").as_uri())
+    directory.send([ANN, BOB])
+    headwater.export(directory.topic, directory.target, "raw.t", catalog=catalog)
+    table = catalog.load_table("raw.t")
+    table.manage_snapshots().create_tag(table.current_snapshot().snapshot_id, "audit").commit()
+    with pytest.raises(MisuseError, match="the rows are erased, but the tags or branches audit"):
+        lake.erase("raw.t", OF_ANN, catalog=catalog, purge=True)
+    catalog.load_table("raw.t").manage_snapshots().remove_tag("audit").commit()
+    lake.erase("raw.t", OF_ANN, catalog=catalog, purge=True)
+    assert EMAIL.encode() not in stored_bytes(tmp_path / "files")
+    assert catalog.load_table("raw.t").scan().to_arrow()["n"].to_pylist() == [1]
+
+
+def test_the_command(directory: Lake) -> None:
+    directory.send([ANN, BOB])
+    directory.export()
+    erase = ["lake", "erase", directory.to, "--filter", OF_ANN]
+    assert json.loads(command(*erase, "--dry-run", "--json").stdout) == {"rows": 1, "files": 1, "has_history": False}
+    done = command(*erase)
+    assert done.stdout.strip() == b"erased 1 row in 1 file"
+    assert b"can bring such rows back" in done.stderr
