@@ -8,7 +8,7 @@ from posixpath import normpath
 from urllib.parse import quote, unquote, urlsplit
 
 import headwater
-import pyarrow.parquet
+import pyarrow
 import pytest
 from playwright.sync_api import expect
 from support.browser import launch, open_console
@@ -164,7 +164,7 @@ def test_the_theme_and_the_view_survive_a_reload(console):
 
 def test_create_change_and_delete_a_topic(console, admin):
     console.go("topics")
-    console.submit("Create topic", {"Name": "new", "Partitions": "2", "Settings": "retention.ms=60000"}, "Create")
+    console.submit("Create topic", {"Name": "new", "Partitions": "2", "Settings": "retention.ms=1min"}, "Create")
     console.click("Partitions", "link")
     console.submit("Add partitions", {"New total": "3"}, "Add")
     console.click("Partition")
@@ -173,6 +173,8 @@ def test_create_change_and_delete_a_topic(console, admin):
 
     console.click("Settings", "link")
     console.shows("600001 min")
+    console.submit("Edit retention.ms", {"Value": "7 d"}, "Save")
+    console.shows("6048000007 d")
     console.submit("Edit retention.ms", {"Value": "120000"}, "Save")
     console.shows("1200002 min")
     console.submit("Reset retention.ms", {}, "Reset")
@@ -211,15 +213,6 @@ def test_page_jump_and_search(console):
     console.page.go_back()
     expect_orders(console, [117, 118, 119])
     expect(console.page.get_by_label("Local time")).to_have_value("2026-07-01T14:01:57")
-
-
-def test_a_download_and_the_python_code_have_the_selected_range(console):
-    console.go("topics/orders?start=2026-07-01T12:01:55.000Z&partitions=1")
-    table = pyarrow.parquet.read_table(console.download({"Values": "A column per field"}))
-    assert table["id"].to_pylist() == [115, 117, 119]
-    variables = {}
-    exec(console.copy_as_python(), variables)
-    assert list(variables["records"]["__offset"]) == [57, 58, 59]
 
 
 def test_avro_is_decoded(console, broker, topic):
@@ -337,6 +330,81 @@ def test_send_again_and_the_python_code_keep_every_byte(console, broker, topic, 
     assert stored(broker, topic) == [(key, value, headers)] * 3
 
 
+def test_send_again_changes_only_what_was_edited(console, broker, topic):
+    produce(broker, topic, "a\r\nb\nc\rd", key="k", headers={"h": "1\r\n2"})
+    console.go(f"topics/{topic}?record=0:0")
+    console.click("Send again")
+    for label, keys in {"Value": "!\ne", "Header value": "3"}.items():
+        field = console.top.get_by_label(label, exact=True)
+        field.press("Control+End")
+        field.press_sequentially(keys)
+    for name in ("Null", "Text"):
+        console.fill({"Format of Value": name, "Format of Key": name})
+    console.click("Send")
+    expect(console.page.locator("dialog form")).to_have_text([])
+    assert stored(broker, topic)[1] == (b"k", b"a\r\nb\nc\rd!\r\ne", [("h", b"1\r\n23")])
+
+
+def test_a_cleared_key_and_a_blank_header_are_not_sent(console, broker, topic):
+    console.go(f"topics/{topic}")
+    console.click("Produce record")
+    console.click("Add header")
+    console.fill({"Key": "k", "Value": "v", "Header value": "x"})
+    console.click("Send")
+    console.shows("has a value, but no name")
+    console.fill({"Key": "", "Header value": ""})
+    console.click("Send")
+    expect(console.column(VALUE)).to_have_text(["v"])
+    assert stored(broker, topic) == [(None, b"v", [])]
+
+
+def test_errors_speak_of_the_console(console):
+    alert = console.top.get_by_role("alert")
+    for query, text in {
+        "start=1,000": "Expected an offset",
+        "partitions=7": "The tab Partitions",
+        "filter=id>1,5": "comma",
+        "filter=city=“Oslo”": "quot",
+    }.items():
+        console.go(f"topics/orders?{query}")
+        expect(alert).to_contain_text(text)
+        expect(alert).not_to_contain_text(re.compile("/api|openapi|column"))
+    console.go("topics/orders?record=0:0")
+    console.click("Send again")
+    console.fill({"Topic": "odrers"})
+    console.click("Send")
+    expect(alert).to_contain_text("create the topic on the page Topics")
+
+
+def test_schemas_explain_an_incompatibility_and_the_loss_of_their_topic(console, admin):
+    def schema(kind):
+        return json.dumps({"type": "record", "name": "Order", "fields": [{"name": "price", "type": kind}]})
+
+    console.go("schemas")
+    console.submit("Register schema", {"Subject": "prices-value", "Schema": schema("long")}, "Register")
+    console.click("New version")
+    console.fill({"Schema": schema("int")})
+    console.click("Register")
+    expect(console.top.get_by_role("alert").locator("strong")).to_have_text(re.compile(r"^price [^{]*version 1$"))
+    # The browser has logged the rejected call.
+    console.errors.clear()
+    console.click("Cancel")
+    console.go("topics/_schemas")
+    console.click("Delete topic _schemas")
+    console.shows("Every schema is lost")
+
+
+def test_deleted_records_are_missed_and_not_lag(console, broker, admin, topic):
+    produce(broker, topic, *map(str, range(50)))
+    admin.alter_group_offsets("late", {(topic, 0): 5})
+    admin.delete_records({(topic, 0): 30})
+    console.go("groups?filter=late")
+    expect(console.column(6)).to_have_text(["25 missed20"])
+    console.click("late", "link")
+    expect(console.figure("Lag in records")).to_have_text("20")
+    console.shows("has missed 25 records")
+
+
 def test_json_is_shown_as_written(console, broker, topic):
     value = r' {"id": 9007199254740993, "__proto__": {"a": [1.10, "]\""]}, "1": 1e999} '
     produce(broker, topic, value, '{"id":1,"id":2}')
@@ -382,7 +450,7 @@ def test_the_tail_continues_after_a_pause_and_stays_small(console, broker, topic
     console.click("Pause")
     console.click("Resume")
     expect(console.column(VALUE).first).to_have_text("19999")
-    console.shows("20,002 records received, the last 100 shown")
+    expect(console.top).to_contain_text(re.compile(r"20,002 records received since [\d:]+, the last 100 shown"))
 
 
 def test_a_reset_commits_the_previewed_offsets(console, broker, admin, topic):

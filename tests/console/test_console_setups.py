@@ -109,7 +109,14 @@ def test_a_user_sees_only_what_the_acls_allow(chromium, secured):
             expect(console.page.get_by_role("alert")).to_contain_text(re.compile("authoriz|ACL", re.IGNORECASE))
         console.go("cluster")
         console.shows("Response time")
+        console.shows("A complete check needs the permission")
+        expect(console.page.locator(".sidebar .badge")).to_have_text("Unknown")
 
+        console.page.context.set_offline(True)
+        console.click("Log out")
+        console.shows("still valid")
+        console.click("Cancel")
+        console.page.context.set_offline(False)
         console.click("Log out")
         console.shows("Log in")
         answer = console.page.request.get(f"{secured.console().url}/api/v1/topics", headers={"Headwater-Token": token})
@@ -123,6 +130,20 @@ def test_a_deleted_user_returns_to_the_login(chromium, secured):
         console.shows("Leads")
         admin.delete_scram_credentials("alice")
         console.shows("Log in")
+
+
+def test_changing_the_own_password_is_confirmed(chromium, secured):
+    with open_console(chromium, f"{secured.console().url}/#/access") as console, headwater.Admin(secured) as admin:
+        admin.create_acls(
+            [headwater.types.Acl("alice", name, "cluster", "kafka-cluster") for name in ("alter", "describe")]
+        )
+        log_in(console, "alice", PASSWORD)
+        console.submit("Change password of alice", {"Password": "new"}, "Save")
+        console.shows("Your password was changed")
+        log_in(console, "alice", "new")
+        console.page.set_viewport_size({"width": 1280, "height": 720})
+        console.click("ACLs", "link")
+        expect(console.control("Delete ACL of User:alice").first).to_be_in_viewport(ratio=1)
 
 
 @pytest.mark.slow
@@ -221,6 +242,8 @@ def test_the_pages_work_while_a_node_is_down(chromium):
         console.go("cluster")
         expect(console.figure("Active nodes")).to_have_text("2 of 3")
         expect(console.rows.locator(".offline")).to_have_count(3)
+        expect(console.page.locator(".notice p").first).to_have_text("orders 3 under-replicated")
+        expect(console.figure("Under-replicated")).to_have_text(re.compile(r"^3 and \d+ internal$"))
         for route, text in {
             "cluster": "Degraded",
             f"cluster/{victim}": "Unreachable",

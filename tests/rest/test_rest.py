@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import io
+import json
 import random
+import subprocess
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -19,7 +21,7 @@ import pytest
 import requests
 from support.apache_kafka import Kafka
 from support.rest import Rest, console
-from support.server import QUICK_GROUPS, Server
+from support.server import HEADWATER, QUICK_GROUPS, Server
 from support.waiting import until
 
 V2_JSON = {"Content-Type": "application/vnd.kafka.json.v2+json"}
@@ -281,6 +283,58 @@ def test_a_download_that_fails_late_does_not_look_complete(rest: Rest) -> None:
     rest.produce(topic, {"value": "a", "partition": 0}, {"value_base64": "/w==", "partition": 1})
     with pytest.raises((requests.exceptions.ChunkedEncodingError, requests.ConnectionError)):
         rest.send("GET", f"topics/{topic}/records.csv")
+
+
+def test_a_download_can_report_its_end(rest: Rest) -> None:
+    topic = rest.topic(2)
+    rest.produce(topic, {"value": "a", "partition": 0}, {"value_base64": "/w==", "partition": 1})
+
+    def download(query: str) -> tuple[str, Any]:
+        file, _, report = rest.send("GET", f"topics/{topic}/records.csv?report=true&{query}").text.rpartition("\n")
+        return file, json.loads(report)
+
+    assert download("columns=value&search=a") == ("value\na\n", {"warnings": [], "error": None})
+    assert download("columns=value")[1]["error"]["code"] == "NOT_TEXT"
+
+
+def test_pages_tails_and_downloads_compare_the_time_of_each_record(rest: Rest) -> None:
+    topic = rest.topic()
+    rest.produce(topic, *({"value": str(n), "timestamp": HOUR_AGO + n} for n in (0, 5, 9, 1, 6, 2, 7, 8)))
+    times = {"start": f"@{HOUR_AGO + 5}", "end": f"@{HOUR_AGO + 8}"}
+    assert rest.values(topic, limit=1, **times) == ["5", "6", "7"]
+    assert rest.values(topic, limit=1, order="newest", **times) == ["7", "6", "5"]
+    assert rest.send("GET", f"topics/{topic}/records.csv?columns=value", params=times).text == "value\n5\n6\n7\n"
+    *events, end = rest.tail(topic, start=times["start"], limit=2)
+    events += list(rest.tail(topic, end["id"], limit=1))[1:2]
+    assert [event["data"]["value"] for event in events[1:]] == ["5", "9", "6"]
+
+
+def test_a_reset_to_a_time_passes_markers_and_aborted_records(rest: Rest, address: str) -> None:
+    def reset(minute: int) -> int:
+        body = {"topic": topic, "to": f"@{HOUR_AGO + minute * 60_000}", "preview": True}
+        return rest.call("POST", "groups/by-time/reset", body)["offsets"][0]["offset"]
+
+    def send(*minutes: int) -> list[int]:
+        sent = [producer.send(topic, "", timestamp=HOUR_AGO + minute * 60_000) for minute in minutes]
+        return [one.result().offset for one in sent]
+
+    topic = rest.topic()
+    offsets = []
+    with headwater.Producer(address, transactional_id=topic, transaction_timeout_ms=600_000) as producer:
+        producer.init_transactions()
+        producer.begin_transaction()
+        send(40)
+        producer.abort_transaction()
+        for first in (0, 10, 20):
+            with producer.transaction():
+                offsets += send(*range(first, first + 10))
+        until(lambda: not rest.get(f"topics/{topic}/records", start="latest")["warnings"], "the markers")
+        assert [reset(minute) for minute in (0, 10, 25, 30)] == [offsets[0], offsets[10], offsets[25], offsets[29] + 2]
+        command = [*HEADWATER, "group", "reset", "by-time", "--topic", topic, "-b", address, "--dry-run", "--json"]
+        output = subprocess.check_output([*command, "--to", f"@{HOUR_AGO + 25 * 60_000}"])
+        assert json.loads(output)["offsets"][0]["offset"] == offsets[25]
+        with producer.transaction():
+            assert send(30, 31)[1] == reset(31)
 
 
 def test_topics_and_settings(rest: Rest) -> None:

@@ -16,11 +16,28 @@ export const token = {
 /** Returns the token of a link that ends with `#token=…`. */
 export const tokenOfLink = (link) => link.match(/#token=([!-~]+)/)?.[1];
 
+// The server writes its hints for programs. These replace them, by the code of the error.
+const HINTS = {
+  UNKNOWN_TOPIC_OR_PARTITION: "check the name, or create the topic on the page Topics",
+  UNKNOWN_PARTITION: "the tab Partitions of the topic lists them, starting at 0",
+  OFFSET_OUT_OF_RANGE: "choose another position; the tab Partitions of the topic shows the offsets that exist",
+  NOT_TEXT: "choose Base64 under Bytes, or the format Parquet",
+  TOKEN_REQUIRED: "open the link that was shown when this console started",
+  LOGIN_REQUIRED: "log in again",
+};
+// Other hints that name calls, or parameters for which the console has no field, are left out.
+const FOR_PROGRAMS = /`(GET |POST |\/openapi|referencedby|bad_rows|value_schema|value_format|columns)|the request/;
+// The last line of a download is never longer.
+const REPORT_BYTES_MAX = 1 << 20;
+// The browser reads a saved file from its URL in the background.
+const SAVING_MS = 600_000;
+
 /** An error in the form that the server uses. `status` and `code` are missing if it has not answered. */
 export class ApiError extends Error {
   constructor({ message, hint, status, code }) {
-    super(message);
-    Object.assign(this, { hint, status, code });
+    // A position in the JSON that the console has sent means nothing to the user.
+    super(code === "INVALID_REQUEST" ? message.replace(/^invalid query: |(?<!JSON.*) at line 1 column \d+$/g, "") : message);
+    Object.assign(this, { hint: HINTS[code] ?? (FOR_PROGRAMS.test(hint) ? undefined : hint), status, code });
   }
 }
 
@@ -70,14 +87,36 @@ export async function call(method, url, body, options) {
   return response.status === 204 ? null : response.json();
 }
 
-/** Lets the browser save a response to a file. */
-export async function download(url, parameters) {
-  // A link cannot report an error, so a first request reads the status and the warnings.
-  const probe = await request("GET", url + queryString(parameters));
-  await probe.body.cancel();
-  // The browser remembers the URL, so it gets a token that expires after a minute.
-  const temporary = token.get() && (await call("POST", "session")).token;
-  const href = BASE + url + queryString({ ...parameters, token: temporary });
-  Object.assign(document.createElement("a"), { href, download: "" }).click();
-  return { warning: probe.headers.get("Headwater-Warning") };
+/**
+ * Saves a download as the file `name` once it is complete, and returns its warnings. With a link, the page would not
+ * learn of a failure. `onProgress` gets the number of bytes so far.
+ */
+export async function download(name, url, parameters, { signal, onProgress }) {
+  const response = await request("GET", url + queryString({ ...parameters, report: true }), { signal });
+  let received = 0;
+  const counter = new TransformStream({
+    transform(chunk, controller) {
+      onProgress((received += chunk.length));
+      controller.enqueue(chunk);
+    },
+  });
+  let body, report, reportBytes;
+  try {
+    body = await new Response(response.body.pipeThrough(counter)).blob();
+    const last = new Uint8Array(await body.slice(-REPORT_BYTES_MAX).arrayBuffer());
+    const line = last.subarray(last.lastIndexOf(0x0a));
+    reportBytes = line.length;
+    const { warnings: [...warnings], error } = JSON.parse(new TextDecoder().decode(line));
+    report = { warnings, error };
+  } catch {
+    throw new ApiError({
+      message: "the connection broke, or the browser has no room for the file",
+      hint: "try again, choose a smaller range, or use Copy as Python",
+    });
+  }
+  if (report.error) throw new ApiError(report.error);
+  const href = URL.createObjectURL(body.slice(0, -reportBytes, response.headers.get("Content-Type")));
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  setTimeout(URL.revokeObjectURL, SAVING_MS, href);
+  return report.warnings;
 }

@@ -31,7 +31,10 @@ export function duration(seconds) {
   return `${number(Math.floor(Math.round(seconds) / largeSize))} ${large}${rest ? ` ${rest} ${small}` : ""}`;
 }
 
-export const lagInRecords = (group) => `${group.lag_exact ? "" : "at least "}${number(group.lag)}`;
+/** Returns the records that a group can still read. Its `lag` also counts those that were deleted unread. */
+export const unread = ({ lag, missed }) => (lag === null ? null : lag - missed);
+
+export const lagInRecords = (group) => `${group.lag_exact ? "" : "at least "}${number(unread(group))}`;
 export const lagInTime = (group) => `${group.lag_seconds_exact ? "" : "at least "}${duration(group.lag_seconds)}`;
 
 export const counted = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;

@@ -8,18 +8,17 @@
 // There is no build step. Modules notify each other with three events: `refresh` reloads all data, `toast` shows a
 // message, and `credentials` checks the login again.
 
-import { token } from "./api.js";
 import { Icon } from "./components/icon.js";
 import { Brand, Empty, Page } from "./components/layout.js";
 import { Badge, Failure, State, Toast } from "./components/status.js";
 import { sampleNodes } from "./components/traffic.js";
 import { AccessPage } from "./pages/access.js";
-import { ClusterPage } from "./pages/cluster.js";
+import { ClusterPage, verdictOf } from "./pages/cluster.js";
 import { ConnectPage } from "./pages/connect.js";
 import { DoctorPage } from "./pages/doctor.js";
 import { GroupPage } from "./pages/group.js";
 import { GroupsPage } from "./pages/groups.js";
-import { RequireLogin, logOut } from "./pages/login.js";
+import { LogOut, RequireLogin } from "./pages/login.js";
 import { NodePage } from "./pages/node.js";
 import { SchemasPage, SubjectPage } from "./pages/schemas.js";
 import { TopicPage } from "./pages/topic.js";
@@ -50,7 +49,7 @@ function switchTheme() {
   localStorage.setItem(THEME_KEY, root.style.colorScheme);
 }
 
-function Sidebar({ current, cluster }) {
+function Sidebar({ current, cluster, logOut }) {
   const { user, version, read_only } = useContext(Session);
   return html`
     <header class="sidebar">
@@ -62,10 +61,9 @@ function Sidebar({ current, cluster }) {
           <a href=${link(id)} aria-current=${id === current?.id && "page"}><${Icon} name=${id} />${title}</a>`)}
       </nav>
       <div class="about">
-        <${State} name=${(!cluster.error && cluster.data?.verdict) || "unknown"} />
+        <${State} name=${cluster.data && !cluster.error ? verdictOf(cluster.data) : "unknown"} />
         <button title="Switch theme" aria-label="Switch theme" onClick=${switchTheme}><${Icon} name="theme" /></button>
-        ${token.get() && html`
-          <button title="Log out" aria-label="Log out" onClick=${logOut}><${Icon} name="leave" /></button>`}
+        ${logOut}
         <small>${user && `${user} · `}Version ${version}</small>
       </div>
     </header>`;
@@ -90,7 +88,7 @@ function Console() {
   const page = name === undefined ? section?.list : section?.item;
   return html`
     <div class="shell">
-      <${Sidebar} current=${section} cluster=${cluster} />
+      <${LogOut}>${(logOut) => html`<${Sidebar} current=${section} cluster=${cluster} logOut=${logOut} />`}<//>
       <main><${Content} key=${link(id, name)} ...${{ page, name, tab, cluster }} /></main>
       <${Toast} />
     </div>`;

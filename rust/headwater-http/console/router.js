@@ -30,8 +30,14 @@ export function linkWith(changes) {
   return link(...segments) + queryString({ ...query, ...changes });
 }
 
+/** Changes query parameters in a new entry of the history, which keeps `state` across reloads. */
+export function pushQuery(changes, state) {
+  history.pushState(state, "", linkWith(changes));
+  emit("hashchange");
+}
+
 /** Changes query parameters without adding an entry to the history. */
 export function replaceQuery(changes) {
-  history.replaceState(null, "", linkWith(changes));
+  history.replaceState(history.state, "", linkWith(changes));
   emit("hashchange");
 }

@@ -50,7 +50,7 @@ export function Action({ submit, danger, onSubmit, children, ...button }) {
 }
 
 /** Deletes `url()` after a confirmation, and then opens the route `next`. The user must type `confirm` if it is set. */
-export function Delete({ what, url, confirm, next, kind = "quiet", children }) {
+export function Delete({ what, url, confirm, next, kind = "quiet", warning, children }) {
   async function remove({ typed }) {
     if (typed !== confirm) throw new Error(`type \`${confirm}\` to confirm`);
     await call("DELETE", url());
@@ -64,6 +64,7 @@ export function Delete({ what, url, confirm, next, kind = "quiet", children }) {
   return html`
     <${Action} label="Delete" title="Delete ${what}" kind="danger ${kind}" submit="Delete" danger onSubmit=${remove}>
       <p>${children}</p>
+      ${warning}
       ${confirm && html`<${Field} label="Type the name to confirm" name="typed" required />`}
     <//>`;
 }

@@ -34,15 +34,20 @@ export const PartitionsField = (properties) => html`
   <${Field} label="Partitions" name="partitions" placeholder="All" pattern="[0-9]+(,[0-9]+)*"
     title="Numbers separated by commas, such as 0,2" ...${properties} />`;
 
-/** Asks for a local time if `kind` is `time`, and for an offset if it is `offset`. */
-export const PositionField = ({ kind, ...properties }) => html`
+const OFFSET_PATTERN = String.raw`\s*(-?\d+|earliest|latest|(\{\}|\d+:\d+(,\s*\d+:\d+)*)(@\S+)?)\s*`;
+
+/** Asks for a local time if `kind` is `time`, and for an offset if it is `offset`. `isEnd` says that it is exclusive. */
+export const PositionField = ({ kind, isEnd, ...properties }) => html`
   ${kind === "time" && html`
-    <${Field} label="Local time" name="at" type="datetime-local" step="1" required ...${properties} />`}
+    <${Field} label=${isEnd ? "Before local time" : "Local time"} name="at" type="datetime-local" step="1" required
+      ...${properties} />`}
   ${kind === "offset" && html`
-    <${Field} label="Offset" name="at" placeholder="17, -5 or 0:17,1:4" required ...${properties} />`}`;
+    <${Field} label=${isEnd ? "Before offset" : "Offset"} name="at" placeholder="17, -5 or 0:17,1:4" required
+      pattern=${OFFSET_PATTERN} title="Digits without separators, such as 1000, or offsets by partition like 0:17,1:4"
+      ...${properties} />`}`;
 
 /** Returns the value of a `PositionField` as the API takes it. */
-export const position = (kind, at) => (kind === "time" ? new Date(at).toISOString() : at);
+export const position = (kind, at) => (kind === "time" ? new Date(at).toISOString() : at.trim());
 
 /** A checkbox for a query parameter of the route. */
 export const QueryToggle = ({ name, value = "yes", children }) => html`

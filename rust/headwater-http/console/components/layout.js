@@ -1,7 +1,7 @@
 // The frame of a page: its heading, cards, key figures and tabs.
 
 import { capitalized } from "../format.js";
-import { link } from "../router.js";
+import { link, queryString, route } from "../router.js";
 import { html, useLayoutEffect, useRef } from "../view.js";
 import { Icon } from "./icon.js";
 
@@ -43,14 +43,20 @@ export const Figures = ({ values, small }) => html`
     ${Object.entries(values).map(([label, value]) => html`<div><dt>${label}</dt><dd>${value}</dd></div>`)}
   </dl>`;
 
+// The last query of each tab, so that a visit to another one keeps the search and the page.
+const queries = new Map();
+
 /** Links to the routes below `base`, and the content of the current one. `tabs` has the contents by title. */
 export function Tabs({ base, current, tabs }) {
   const titles = Object.keys(tabs);
   const shown = titles.find((title) => title.toLowerCase() === current) ?? titles[0];
+  const pathOf = (title) => `${base}/${title.toLowerCase()}`;
+  queries.set(pathOf(shown), queryString({ ...route().query, record: null }));
+  const linkOf = (title) => pathOf(title) + (queries.get(pathOf(title)) ?? "");
   return html`
     <nav class="tabs" aria-label="Views">
       ${titles.map((title) => html`
-        <a href="${base}/${title.toLowerCase()}" aria-current=${title === shown && "page"}>${title}</a>`)}
+        <a href=${linkOf(title)} aria-current=${title === shown && "page"}>${title}</a>`)}
     </nav>
     <div class="stack" key=${shown}>${tabs[shown]}</div>`;
 }

@@ -27,6 +27,7 @@ function Edit({ url, scope, setting: { name, value, source, sensitive, documenta
     <${Action} label="Edit" title="Edit ${name}" kind="quiet" submit="Save" onSubmit=${save}>
       <${Field} label="Value" name="value" type=${sensitive ? "password" : "text"} defaultValue=${value}
         help=${documentation && sentence(documentation)} />
+      ${name.endsWith(".ms") && html`<small class="muted">Milliseconds, or a duration such as 90min or 7d.</small>`}
     <//>`;
 }
 

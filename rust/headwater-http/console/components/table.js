@@ -57,10 +57,10 @@ export const Grid = ({ label, columns, rows, rowKey = (row) => valueOf(columns[0
   </div>`;
 
 /** A button is disabled if its handler is missing. */
-export const Pager = ({ onPrevious, onNext, children }) => html`
+export const Pager = ({ onPrevious, onNext, previous = "Previous", children }) => html`
   <div class="bar pager">
     <span class="muted">${children}</span>
-    <button type="button" disabled=${!onPrevious} onClick=${onPrevious}>Previous</button>
+    <button type="button" disabled=${!onPrevious} onClick=${onPrevious}>${previous}</button>
     <button type="button" disabled=${!onNext} onClick=${onNext}>Next</button>
   </div>`;
 

@@ -9,7 +9,8 @@ import { Table } from "../components/table.js";
 import { number } from "../format.js";
 import { useResource } from "../resource.js";
 import { link } from "../router.js";
-import { html } from "../view.js";
+import { Session, html, useContext } from "../view.js";
+import { askForLogin } from "./login.js";
 
 const OPERATIONS = [
   "read", "write", "describe", "create", "delete", "alter", "describe_configs", "alter_configs", "cluster_action",
@@ -27,7 +28,12 @@ const PasswordField = () =>
   html`<${Field} label="Password" name="password" type="password" autocomplete="new-password" required />`;
 
 function Users({ users }) {
-  const save = (name, password) => call("PUT", path("users", name), { password }).then(() => `Saved user ${name}`);
+  const session = useContext(Session);
+  async function save(name, password) {
+    await call("PUT", path("users", name), { password });
+    if (name === session.user) askForLogin("Your password was changed. Log in with the new one.");
+    return `Saved user ${name}`;
+  }
   async function create({ name, password }) {
     if (users.some((user) => user.name === name)) throw new Error(`the user \`${name}\` already exists`);
     return save(name, password);
@@ -79,11 +85,11 @@ function Acls({ acls }) {
       This deletes the rule “${acl.permission} ${acl.operation} on ${acl.resource_type} ${acl.resource_name}”.
     <//>`;
   const columns = [
-    { title: "Principal", value: "principal", kind: "name" },
+    { title: "Principal", value: "principal", kind: "name short" },
     { title: "Permission", value: "permission", show: ({ permission }) => html`<${State} name=${permission} />` },
     { title: "Operation", value: "operation" },
     { title: "Resource type", value: "resource_type" },
-    { title: "Resource name", value: "resource_name", kind: "name" },
+    { title: "Resource name", value: "resource_name", kind: "name short" },
     { title: "Pattern", value: "pattern_type" },
     { title: "Host", value: "host" },
     { title: "Actions", kind: "actions", show: actions },

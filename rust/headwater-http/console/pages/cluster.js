@@ -3,8 +3,8 @@
 import { QueryToggle } from "../components/form.js";
 import { Icon } from "../components/icon.js";
 import { Figures, Page } from "../components/layout.js";
-import { Replica, RoleLegend, isInternal, roleOf } from "../components/partitions.js";
-import { Badge, Loaded, Problems, State, Warnings, sentence } from "../components/status.js";
+import { Replica, RoleLegend, TopicHealth, isInternal, roleOf, topicLink } from "../components/partitions.js";
+import { Badge, Loaded, Notice, Problems, State, sentence } from "../components/status.js";
 import { Table } from "../components/table.js";
 import { Traffic, sampleTopics } from "../components/traffic.js";
 import { bytes, number, total } from "../format.js";
@@ -13,6 +13,32 @@ import { link, route } from "../router.js";
 import { html } from "../view.js";
 
 const REPLICAS_PER_CELL_MAX = 24;
+const AFFECTED_TOPICS_MAX = 10;
+
+/** Returns the reasons that are failures. A missing permission only leaves the check incomplete. */
+const failures = ({ reasons, missing_permission }) => (missing_permission ? reasons.slice(0, -1) : reasons);
+
+export const verdictOf = (health) => (health.missing_permission && !failures(health).length ? "unknown" : health.verdict);
+
+/** Names the user's topics first, because the server's reasons also count the internal ones. */
+function Reasons({ health }) {
+  const affected = health.topics
+    .filter((topic) => !isInternal(topic) && topic.leaderless + topic.under_replicated > 0)
+    .sort((a, b) => b.leaderless - a.leaderless || b.below_min_isr - a.below_min_isr);
+  const hidden = affected.length - AFFECTED_TOPICS_MAX;
+  return html`
+    ${failures(health).length > 0 && html`
+      <${Notice} tone=${health.verdict === "unavailable" ? "bad" : "warn"}>
+        ${affected.slice(0, AFFECTED_TOPICS_MAX).map((topic) => html`
+          <p>${topicLink(topic.name)} ${TopicHealth(topic)}</p>`)}
+        ${hidden > 0 && html`<p><a href=${link("topics")}>${number(hidden)} more</a></p>`}
+        ${failures(health).map((text) => html`<p>${sentence(text)}</p>`)}
+      <//>`}
+    ${health.missing_permission && html`
+      <${Notice} tone="info">
+        <p>You see a part of the cluster. A complete check needs the permission <code>${health.missing_permission}</code>.</p>
+      <//>`}`;
+}
 
 function Node({ node, partitions }) {
   const { id, state } = node;
@@ -88,18 +114,24 @@ function Overview({ health, history }) {
   const placement = useResource("partitions", { version: health.reasons.join() });
   const { nodes } = health;
   const fresh = (resource) => (resource.error ? undefined : resource.data?.topics);
-  // The same topics as on their page. Problems count in internal ones too.
-  const listed = (resource) => fresh(resource)?.filter((topic) => route().query.internal || !isInternal(topic));
-  // If no node has reported the partitions, the lists are empty.
-  const count = (value) => number(health.partitions || health.verdict !== "unavailable" ? value : null);
+  // The same topics as on their page.
+  const isListed = (topic) => route().query.internal || !isInternal(topic);
+  const listed = (resource) => fresh(resource)?.filter(isListed);
+  function count(condition) {
+    // If no node has reported the partitions, the lists are empty.
+    if (!health.partitions && health.verdict === "unavailable") return number(null);
+    const own = total(health.topics.filter(isListed), condition);
+    const others = total(health.topics, condition) - own;
+    return html`${number(own)}${others > 0 && html` <small class="muted">and ${number(others)} internal</small>`}`;
+  }
   return html`
-    <${Warnings} texts=${health.reasons} tone=${health.verdict === "unavailable" ? "bad" : "warn"} />
+    <${Reasons} health=${health} />
     <${Figures} values=${{
       "Active nodes": `${nodes.filter((node) => node.state === "active").length} of ${nodes.length}`,
       Topics: number(listed(placement)?.length),
       Partitions: number(listed(placement)?.flatMap((topic) => topic.partitions).length),
-      "Under-replicated": count(health.under_replicated.length),
-      "Without a leader": count(health.leaderless.length),
+      "Under-replicated": count("under_replicated"),
+      "Without a leader": count("leaderless"),
       "Size on leaders": bytes(fresh(topics) && total(listed(topics), "bytes")),
     }} />
     <${Traffic} nodes=${history} topics=${topics.history} />
@@ -111,7 +143,7 @@ function Overview({ health, history }) {
 export function ClusterPage({ cluster }) {
   const { data, error, history } = cluster;
   return html`
-    <${Page} title="Cluster" badge=${data && !error && html`<${State} name=${data.verdict} />`}
+    <${Page} title="Cluster" badge=${data && !error && html`<${State} name=${verdictOf(data)} />`}
       actions=${data?.cluster_id && html`<span class="muted">ID <code>${data.cluster_id}</code></span>`}>
       <${Loaded} resource=${cluster}>${(health) => html`<${Overview} health=${health} history=${history} />`}<//>
     <//>`;

@@ -9,18 +9,19 @@ import { partitionList, topicLink } from "../components/partitions.js";
 import { Settings } from "../components/settings.js";
 import { Loaded, Notice, State } from "../components/status.js";
 import { Table } from "../components/table.js";
-import { compact, counted, duration, lagInRecords, lagInTime, number, shellWord } from "../format.js";
+import { compact, counted, duration, lagInRecords, lagInTime, number, shellWord, unread } from "../format.js";
 import { useResource } from "../resource.js";
 import { link, queryString } from "../router.js";
 import { html, useState } from "../view.js";
 
 const TARGETS = { earliest: "The beginning", latest: "The end", time: "A time", offset: "An offset" };
-const offsetColumns = (isShare) => [
+const offsetColumns = (isShare, hasMissed) => [
   { title: "Topic", value: "topic", kind: "name", show: ({ topic }) => topicLink(topic) },
   { title: "Partition", value: "partition" },
   { title: isShare ? "Finished before" : "Committed", value: "committed", format: number, missing: "none" },
   { title: "End offset", value: "end_offset", format: number },
-  { title: "Lag in records", value: "lag", format: number },
+  { title: "Lag in records", value: unread, format: number },
+  ...(hasMissed ? [{ title: "Missed", value: "missed", format: number }] : []),
   { title: "Lag in time", value: "lag_seconds", format: duration },
   { title: "Waits at", show: nextRecord },
   isShare
@@ -136,12 +137,16 @@ const Actions = ({ group }) => html`
     <//>`}`;
 
 export function GroupPage({ name, tab }) {
-  const sample = ({ lag, lag_seconds }) => ({ lag, lag_seconds });
+  const sample = (group) => ({ lag: unread(group), lag_seconds: group.lag_seconds });
   const resource = useResource(path("groups", name), { seconds: 3, sample });
   const { data, history } = resource;
   const details = (group) => html`
     ${!group.lag_exact && !group.warnings.length && html`
       <${Notice} tone="info">The lag can be higher: some partitions have records, but no committed offset.<//>`}
+    ${group.missed > 0 && html`
+      <${Notice} tone="warn">
+        The group has missed ${counted(group.missed, "record")}, deleted before it had committed them.
+      <//>`}
     ${group.given_up && html`<${GivenUp} id=${group.id} ...${group.given_up} />`}
     <${Figures} values=${{
       Members: number(group.state === "Unknown" ? null : group.members.length),
@@ -159,8 +164,8 @@ export function GroupPage({ name, tab }) {
     </div>
     <${Tabs} base=${link("groups", name)} current=${tab} tabs=${{
       Offsets: html`
-        <${Table} label="offsets" columns=${offsetColumns(group.type === "share")} rows=${group.offsets}
-          warnings=${group.warnings} rowKey=${({ topic, partition }) => `${topic}/${partition}`}
+        <${Table} label="offsets" columns=${offsetColumns(group.type === "share", group.missed > 0)}
+          rows=${group.offsets} warnings=${group.warnings} rowKey=${({ topic, partition }) => `${topic}/${partition}`}
           empty="The group has not committed yet." />`,
       Members: html`
         <${Table} label="members" columns=${memberColumns(group)} rows=${group.members}

@@ -1,12 +1,15 @@
 // The list of groups with their lag.
 
 import { Page } from "../components/layout.js";
-import { Loaded, State } from "../components/status.js";
+import { Badge, Loaded, State } from "../components/status.js";
 import { Table } from "../components/table.js";
-import { duration, lagInRecords, lagInTime, number, shortened } from "../format.js";
+import { duration, lagInRecords, lagInTime, number, shortened, unread } from "../format.js";
 import { useResource } from "../resource.js";
 import { link } from "../router.js";
 import { html } from "../view.js";
+
+const showLag = (group) =>
+  html`${group.missed > 0 && html`<${Badge} tone="warn">${number(group.missed)} missed<//>`}${lagInRecords(group)}`;
 
 const COLUMNS = [
   { title: "Group", value: "id", kind: "name", show: ({ id }) => html`<a href=${link("groups", id)}>${id}</a>` },
@@ -14,7 +17,7 @@ const COLUMNS = [
   { title: "Type", value: "type" },
   { title: "Topics", value: "topics", kind: "name", show: ({ topics }) => shortened(topics.join(", "), 120) },
   { title: "Members", value: "members", format: number },
-  { title: "Lag in records", value: "lag", format: number, show: lagInRecords },
+  { title: "Lag in records", value: unread, format: number, show: showLag },
   { title: "Lag in time", value: "lag_seconds", format: duration, show: lagInTime },
 ];
 

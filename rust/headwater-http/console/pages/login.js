@@ -1,14 +1,19 @@
 // Asks for credentials until the server accepts them. Only the token is stored, and only for this tab.
 
 import { call, token, tokenOfLink } from "../api.js";
+import { Dialog } from "../components/dialog.js";
 import { Choice, Field, Form } from "../components/form.js";
+import { Icon } from "../components/icon.js";
 import { Brand, Page } from "../components/layout.js";
-import { Failure, Loading } from "../components/status.js";
+import { Failure, Loading, Notice } from "../components/status.js";
 import { toBase64 } from "../records/bytes.js";
 import { sleep, useEventCount, useTask } from "../resource.js";
 import { Session, emit, html, useState } from "../view.js";
 
 const RETRY_SECONDS = 2;
+
+// Why the user must log in again.
+let note = null;
 
 function takeTokenFromUrl() {
   const found = tokenOfLink(location.hash);
@@ -20,11 +25,35 @@ function takeTokenFromUrl() {
 takeTokenFromUrl();
 addEventListener("hashchange", takeTokenFromUrl);
 
-export async function logOut() {
-  // The tab forgets the token even if the server cannot revoke it.
-  await call("DELETE", "session").catch(() => {});
+/** Shows the login with a note, after the server has ended the session. */
+export function askForLogin(text) {
+  note = text;
+  token.clear();
+  emit("credentials");
+}
+
+async function logOut() {
+  await call("DELETE", "session").catch((error) => {
+    // The session has ended already.
+    if (error.status !== 401) throw error;
+  });
   token.clear();
   location.reload();
+}
+
+/** Its child is a function that gets the button. The dialog is outside of it, because the sidebar is always dark. */
+export function LogOut({ children }) {
+  const [error, setError] = useState(null);
+  const failure = (close) => html`
+    <${Form} submit="Try again" onSubmit=${logOut} onCancel=${close}>
+      <p>The server has not ended your session, so it is still valid: ${error.message}.</p>
+      <p>If you close this tab, the browser forgets it. It expires 12 hours after the login.</p>
+    <//>`;
+  const button = token.get() && html`
+    <button title="Log out" aria-label="Log out" onClick=${() => logOut().catch(setError)}><${Icon} name="leave" /></button>`;
+  return html`
+    ${children(button)}
+    ${error && html`<${Dialog} title="You are still logged in" onClose=${() => setError(null)}>${failure}<//>`}`;
 }
 
 function LoginForm() {
@@ -38,6 +67,7 @@ function LoginForm() {
   }
   return html`
     <${Page} title="Log in" subtitle="Use the credentials of your Kafka user.">
+      ${note && html`<${Notice} tone="info">${note}<//>`}
       <${Choice} label="Method" options=${["Password", "OAuth"]} value=${method} onChange=${setMethod} />
       <${Form} key=${method} submit="Log in" onSubmit=${logIn}>
         ${method === "OAuth" ? html`<${Field} label="Access token" name="bearer" type="password" required />` : html`

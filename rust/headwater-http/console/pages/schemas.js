@@ -70,13 +70,20 @@ function Differences({ before, after }) {
   return html`<div class="code diff">${lines.map(([element, line]) => html`<${element}>${line}<//>`)}</div>`;
 }
 
+/** Puts the reasons of the registry first, and leaves out the old schema that it quotes after them. */
+function explainIncompatible(error) {
+  const [, reasons, version] = error.message.match(/details: \[(.*?), \{oldSchemaVersion: (\d+)\}/s) ?? [];
+  if (error.code !== "INCOMPATIBLE_SCHEMA" || !reasons) throw error;
+  throw Object.assign(error, { message: `${reasons}, so the schema is incompatible with version ${version}` });
+}
+
 /** Registers the first version of a subject, or one that starts as a copy of `base`. */
 function Register({ base }) {
   async function register({ subject = base.subject, schemaType = base.schemaType, schema }) {
     // Serializers would never find a subject that was pasted with a space.
     if (!base) subject = subject.trim();
     const body = { schema, schemaType, references: base?.references };
-    const { version } = await call("POST", at("subjects", subject, "versions"), body);
+    const { version } = await call("POST", at("subjects", subject, "versions"), body).catch(explainIncompatible);
     location.hash = link("schemas", subject);
     return `The schema is version ${version} of ${subject}`;
   }

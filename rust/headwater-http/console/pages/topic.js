@@ -17,6 +17,24 @@ import { link, route } from "../router.js";
 import { html } from "../view.js";
 import { GroupList } from "./groups.js";
 
+// What depends on the topics that programs keep for themselves.
+const LOSSES = [
+  [/^_schemas$/, `This topic is the schema registry. Every schema is lost with it, and records in Avro, Protobuf or JSON
+    Schema can no longer be decoded. New schemas get their ids, so old records may then be read with the wrong one.`],
+  [/^_connect-.+\.position$/, `This topic has the position of a pipeline. Without it, the pipeline no longer knows what it
+    has copied, and repeats or skips data.`],
+  [/^_connect-.+\.status$/, `This topic has the owner and the reports of a pipeline. Its state and its errors are lost,
+    and it disappears from the page Connect.`],
+  [/-(changelog|definition|task-assignment|repartition(-\d+)?)$/, `The name is that of a stream job's own topic. The job
+    loses its state, such as counts and windows, or the records that it has not processed.`],
+  [/^_/, "The name is that of an internal topic. The program that has created it loses what it stores there."],
+];
+
+function Loss({ name }) {
+  const [, text] = LOSSES.find(([pattern]) => pattern.test(name)) ?? [];
+  return text && html`<${Notice} tone="warn" title="more than records is lost"><p>${text}</p><//>`;
+}
+
 function AddPartitions({ name, count }) {
   async function add(fields) {
     const partitions = Number(fields.partitions);
@@ -63,12 +81,13 @@ export function TopicPage({ name, tab, cluster }) {
   const mirror = topic.data?.mirror;
   const badges = [health && TopicHealth(health), useCompactedBadge()(name), mirrorBadge(mirror)];
   const actions = topic.data && !topic.data.internal && html`
-    <${Delete} what="topic ${name}" kind="" url=${() => path("topics", name)} confirm=${name} next=${link("topics")}>
+    <${Delete} what="topic ${name}" kind="" url=${() => path("topics", name)} confirm=${name} next=${link("topics")}
+      warning=${html`<${Loss} name=${name} />`}>
       This deletes the topic and all its records. It cannot be undone.
     <//>
     ${isWritable(mirror) && html`
       <${Produce} topic=${name} formats=${route().query} label="Produce record" kind="primary" />`}`;
-  function details({ partitions, retention_holds }) {
+  function details({ id, partitions, retention_holds }) {
     const [start, end] = [total(partitions, "start_offset"), total(partitions, "end_offset")];
     return html`
       <${RetentionHolds} holds=${retention_holds} />
@@ -79,7 +98,7 @@ export function TopicPage({ name, tab, cluster }) {
         Size: bytes(total(partitions, "bytes")),
       }} />
       <${Tabs} base=${link("topics", name)} current=${tab} tabs=${{
-        Records: html`<${RecordBrowser} topic=${name} />`,
+        Records: html`<${RecordBrowser} topic=${name} topicId=${id} />`,
         Partitions: html`<${Partitions} name=${name} partitions=${partitions} nodes=${cluster.data?.nodes} />`,
         ...(mirror?.source_topic && { Source: html`<${Mirror} mirror=${mirror} />` }),
         Consumers: html`<${GroupList} topic=${name} />`,

@@ -49,7 +49,7 @@ const CreateTopic = () => html`
       <${Field} label="Replication factor" name="replicas" type="number" min="1" placeholder="Default" />
     </div>
     <${Field} label="Settings" name="settings" as="textarea" rows="3"
-      help="Optional. One per line, such as cleanup.policy=compact." />
+      help="Optional. One per line, such as cleanup.policy=compact or retention.ms=7d." />
   <//>`;
 
 export function TopicsPage({ cluster }) {

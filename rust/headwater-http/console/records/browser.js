@@ -4,17 +4,20 @@ import { Field, PartitionsField, PositionField, QueryToggle, Select, position } 
 import { Card } from "../components/layout.js";
 import { localTime } from "../format.js";
 import { linkWith, replaceQuery, route } from "../router.js";
-import { html, useLayoutEffect, useState } from "../view.js";
+import { html, useLayoutEffect, useRef, useState } from "../view.js";
 import { NUMBER_FORMATS } from "./bytes.js";
 import { RecordDrawer } from "./detail.js";
 import { Download } from "./download.js";
+import { forgetFollower } from "./follower.js";
 import { CopyAsPython, readingCode } from "./python.js";
 import { Search } from "./search.js";
+import { tableOptions } from "./table.js";
 import { Tail } from "./tail.js";
 
 const STARTS = {
   newest: "Newest first", earliest: "Earliest", time: "A time", offset: "An offset", latest: "Live tail",
 };
+const ENDS = { latest: "The end", time: "A time", offset: "An offset" };
 const SCOPES = { all: "Everything", key: "Keys", value: "Values", headers: "Headers" };
 const FORMATS = {
   auto: "Automatic", string: "Plain", ...NUMBER_FORMATS, avro: "Avro", protobuf: "Protobuf", "json-schema": "JSON Schema",
@@ -34,37 +37,56 @@ function localInput(time) {
   return localTime(milliseconds).slice(0, 19).replace(" ", "T");
 }
 
+const inputOf = (kind, position) => (kind === "time" ? localInput(position) : kind === "offset" ? position : "");
+
 /** Returns the parameters of the API. The query of the route has the same names and values. */
-function selectionOf({ start, partitions, search, search_in, filter, key_format, value_format, isolation_level }) {
-  const place = !start ? { order: "newest" } : start !== "latest" && { start };
-  return { ...place, partitions, search, search_in, filter, key_format, value_format, isolation_level };
+function selectionOf({ start, end, partitions, search, search_in, filter, key_format, value_format, isolation_level }) {
+  const range = !start ? { order: "newest", end } : start !== "latest" && { start, end };
+  const text = search && { search, search_in };
+  return { ...range, partitions, ...text, filter, key_format, value_format, isolation_level };
 }
 
 const FormatSelect = ({ label, name }) => html`
   <${Select} label=${label} options=${FORMATS} value=${route().query[name] ?? "auto"}
     onChange=${({ target: { value } }) => replaceQuery({ [name]: value === "auto" ? null : value })} />`;
 
-function Filters({ query: { start, partitions = "", search = "", search_in = "all", filter = "" }, onRepeat }) {
-  const kind = kindOf(start);
-  const at = kind === "time" ? localInput(start) : kind === "offset" ? start : "";
-  const applied = { kind, at, partitions, search, search_in, filter };
+function Filters({ query, onRepeat, onNewTail }) {
+  const { start, end = "latest", partitions = "", search = "", search_in = "all", filter = "" } = query;
+  const [kind, endKind] = [start, end].map(kindOf);
+  const range = { kind, at: inputOf(kind, start), endKind, endAt: inputOf(endKind, end) };
+  const applied = { ...range, partitions, search, search_in, filter };
   const [draft, setDraft] = useState(applied);
   useLayoutEffect(() => setDraft(applied), Object.values(applied));
   const bind = (name) =>
     ({ value: draft[name], onInput: (event) => setDraft({ ...draft, [name]: event.target.value }) });
 
   function apply(draft) {
-    const { kind, at, search_in, ...others } = draft;
-    const start = needsPosition(kind) ? position(kind, at) : kind === "newest" ? null : kind;
-    const next = linkWith({ start, ...others, search_in: search_in === "all" ? null : search_in });
-    const isSame = Object.keys(applied).every((name) => draft[name] === applied[name]);
+    const { kind, at, endKind, endAt, partitions, search, search_in, filter } = draft;
+    const next = linkWith({
+      start: needsPosition(kind) ? position(kind, at) : kind === "newest" ? null : kind,
+      end: needsPosition(endKind) && endAt && kind !== "latest" ? position(endKind, endAt) : null,
+      partitions,
+      // Pasted text often has a space around it.
+      search: search.trim(),
+      search_in: search_in === "all" ? null : search_in,
+      filter: filter.trim(),
+      page: null,
+      from: null,
+    });
+    const isSame = !query.from && Object.keys(applied).every((name) => draft[name] === applied[name]);
     if (isSame || next === location.hash) onRepeat();
     else location.hash = next;
   }
-  function startAt(kind) {
-    const next = { ...draft, kind, at: "" };
-    setDraft(next);
-    if (!needsPosition(kind)) apply(next);
+  function startAt(next) {
+    const changed = { ...draft, kind: next, at: "" };
+    setDraft(changed);
+    if (next === "latest" && kind !== "latest") onNewTail();
+    if (!needsPosition(next)) apply(changed);
+  }
+  function endAt(endKind) {
+    const changed = { ...draft, endKind, endAt: "" };
+    setDraft(changed);
+    if (!needsPosition(endKind) && (draft.at || !needsPosition(draft.kind))) apply(changed);
   }
   function onSubmit(event) {
     event.preventDefault();
@@ -75,6 +97,10 @@ function Filters({ query: { start, partitions = "", search = "", search_in = "al
       <${Select} label="Start at" options=${STARTS} value=${draft.kind}
         onChange=${(event) => startAt(event.target.value)} />
       <${PositionField} kind=${draft.kind} ...${bind("at")} />
+      ${draft.kind !== "latest" && html`
+        <${Select} label="End at" options=${ENDS} value=${draft.endKind}
+          onChange=${(event) => endAt(event.target.value)} />
+        <${PositionField} kind=${draft.endKind} isEnd ...${bind("endAt")} />`}
       <${PartitionsField} ...${bind("partitions")} />
       <${Field} label="Contains" type="search" maxlength="1000" placeholder="Any text" ...${bind("search")} />
       <${Select} label="Search in" options=${SCOPES} ...${bind("search_in")} />
@@ -90,24 +116,31 @@ function Filters({ query: { start, partitions = "", search = "", search_in = "al
     </form>`;
 }
 
-export function RecordBrowser({ topic }) {
+export function RecordBrowser({ topic, topicId }) {
   const [run, setRun] = useState(0);
   const { query } = route();
   const selection = selectionOf(query);
+  const shown = useRef();
+  const repeat = () => setRun(run + 1);
+  function restartTail() {
+    forgetFollower(topic);
+    repeat();
+  }
+  const code = async (session, signal) => readingCode(session, topic, await tableOptions(topic, shown.current(), signal));
   return html`
     <${Card}>
-      <${Filters} query=${query} onRepeat=${() => setRun(run + 1)} />
+      <${Filters} query=${query} onRepeat=${repeat} onNewTail=${() => forgetFollower(topic)} />
       <div class="bar">
         <${QueryToggle} name="columns">JSON as columns<//>
         <${QueryToggle} name="isolation_level" value="read_uncommitted">Open and aborted transactions<//>
         <div class="row end">
-          <${CopyAsPython} code=${(session) => readingCode(session, topic, selection)} />
-          <${Download} topic=${topic} selection=${selection} />
+          <${CopyAsPython} code=${code} />
+          <${Download} topic=${topic} shown=${() => shown.current()} />
         </div>
       </div>
       <${query.start === "latest" ? Tail : Search} key=${JSON.stringify([selection, run])}
-        topic=${topic} selection=${selection} asColumns=${query.columns} />
+        ...${{ topic, selection, shown }} asColumns=${query.columns} onRestart=${restartTail} />
     <//>
     ${query.record && html`
-      <${RecordDrawer} key=${query.record} topic=${topic} id=${query.record} selection=${selection} />`}`;
+      <${RecordDrawer} key=${query.record} id=${query.record} ...${{ topic, topicId, selection }} />`}`;
 }

@@ -76,22 +76,27 @@ function Record({ topic, record, formats }) {
 }
 
 /**
- * `id` is `partition:offset`; with `:next`, it stands for the first record at or after the offset. The drawer reads the
- * record itself, so that its URL works as a link.
+ * `id` is `partition:offset@topicId`; with `:next` after the offset, it stands for the first record from there on. The
+ * drawer reads the record itself, so that its URL works as a link.
  */
-export function RecordDrawer({ topic, id, selection: { isolation_level, key_format, value_format } }) {
-  const [partition, offset] = id.split(":").map(Number);
+export function RecordDrawer({ topic, topicId, id, selection: { isolation_level, key_format, value_format } }) {
+  const [place, linkedId] = id.split("@");
+  const [partition, offset] = place.split(":").map(Number);
   const formats = { key_format, value_format };
   const range = { partitions: partition, start: offset, limit: 1, isolation_level, decode: true, ...formats };
   const resource = useResource(path("topics", topic, "records") + queryString(range), { seconds: 0 });
-  const next = id.endsWith(":next") && resource.data?.records[0];
-  useLayoutEffect(() => void (next && replaceQuery({ record: recordId(next) })), [next]);
+  const currentId = resource.data?.topic_id ?? topicId;
+  const next = place.endsWith(":next") && resource.data?.records[0];
+  useLayoutEffect(() => void (next && replaceQuery({ record: recordId(next, currentId) })), [next]);
   const show = ({ records: [record] }) => record?.offset === offset
     ? html`<${Record} topic=${topic} record=${record} formats=${formats} />`
     : html`<${Empty} title="No record at this offset">It may be deleted, compacted, or not committed.<//>`;
+  const body = linkedId && linkedId !== currentId
+    ? html`<${Empty} title="This record no longer exists">Its topic was deleted and created again.<//>`
+    : html`<${Loaded} resource=${resource}>${show}<//>`;
   // The toast of the page is behind the drawer.
   return html`
     <${Dialog} drawer title="Partition ${partition}, offset ${offset}" onClose=${() => replaceQuery({ record: null })}>
-      ${() => html`<${Loaded} resource=${resource}>${show}<//><${Toast} />`}
+      ${() => html`${body}<${Toast} />`}
     <//>`;
 }

@@ -1,43 +1,97 @@
-// The form that saves the selected range of a topic as a file.
+// The form that saves the selected records as a file.
 
 import { download, path } from "../api.js";
 import { DialogButton } from "../components/dialog.js";
 import { Form, Select } from "../components/form.js";
-import { Notice } from "../components/status.js";
-import { html, useState } from "../view.js";
+import { Notice, sentence } from "../components/status.js";
+import { bytes, localTime } from "../format.js";
+import { useTask } from "../resource.js";
+import { emit, html, useRef, useState } from "../view.js";
+import { content } from "./bytes.js";
+import { tableOptions } from "./table.js";
 
 const FORMATS = { parquet: "Parquet", csv: "CSV", jsonl: "JSON Lines", arrow: "Arrow stream" };
+const VALUES = { decoded: "A column per field", bytes: "One column, not decoded" };
 const ENCODINGS = { utf8: "Text", base64: "Base64, for binary data" };
 const EXACT_TEXT = { false: "Begin with an apostrophe, for spreadsheets", true: "Exact text" };
+const PLACES = { key: "keys", value: "values", headers: "headers" };
 
-function DownloadForm({ topic, selection, close }) {
-  const { partitions, start, isolation_level, search, filter, key_format, value_format = "auto" } = selection;
-  const values = { "": "One column", [value_format]: "A column per field" };
+/** Returns whether the file would have bytes of this record that are not text. */
+const hasBinary = (record, isDecoded) =>
+  ["key", "value"].some((name) => content(record, name).binary && !(isDecoded && record.decoded?.[name]))
+  || record.headers.some((header) => content(header, "value").binary);
+
+const place = (position) =>
+  (/^\d{4}-.*Z$/.test(position) ? localTime(Date.parse(position)).slice(0, 19) : position.replace(/(?<=.)@.*/, ""));
+
+function Summary({ selection: { partitions, start, end, search, search_in, filter }, isTail }) {
+  const range = `from ${!start || start === "earliest" ? "the beginning" : place(start)}
+    to ${end ? `before ${place(end)}` : "the current end"}`.replace(/\s+/g, " ");
+  return html`
+    <p>
+      ${isTail
+        ? "The file has all records that the tail has received"
+        : `The file has the records of all pages: ${partitions ? `partitions ${partitions}` : "all partitions"}, ${range}`}
+      ${search && html`, whose ${PLACES[search_in] ?? "keys, values or headers"} contain <code>${search}</code>`}
+      ${filter && html`, where <code>${filter}</code>`}.
+    </p>`;
+}
+
+function DownloadForm({ topic, shown, close }) {
+  const [view] = useState(shown);
   const [format, setFormat] = useState("parquet");
-  const [warning, setWarning] = useState(null);
-  async function save(fields) {
-    const url = path("topics", topic, `records.${format}`);
-    const { warning } = await download(url, { partitions, start, isolation_level, key_format, ...fields });
-    if (warning) setWarning(warning);
-    else close();
+  const [values, setValues] = useState("decoded");
+  const [chosenEncoding, setEncoding] = useState(null);
+  const [{ received, warnings }, setState] = useState({});
+  const closing = useRef();
+  useTask((signal) => (closing.current = signal), []);
+  const isBinary = view.records.some((record) => hasBinary(record, values === "decoded"));
+  const encoding = chosenEncoding ?? (isBinary ? "base64" : "utf8");
+
+  async function save({ exact_text }) {
+    const signal = closing.current;
+    const name = `${topic}.${format}`;
+    setState({ received: 0 });
+    try {
+      const { order, ...options } = values === "decoded" ? await tableOptions(topic, view, signal) : view.selection;
+      options.value_format = values === "decoded" ? (options.value_format ?? "auto") : "bytes";
+      const onProgress = (received) => setState({ received });
+      const url = path("topics", topic, `records.${format}`);
+      const warnings = await download(name, url, { ...options, encoding, exact_text }, { signal, onProgress });
+      setState({ warnings });
+      if (warnings.length) return;
+      emit("toast", `Saved ${name}`);
+      close();
+    } catch (error) {
+      setState({});
+      if (signal.aborted) return emit("toast", "The download was cancelled");
+      throw Object.assign(error, { message: `no file was saved: ${error.message}` });
+    }
   }
   return html`
     <${Form} submit="Download" onSubmit=${save} onCancel=${close}>
-      <p>
-        The file has the records of ${partitions ? `the partitions ${partitions}` : "all partitions"},
-        from ${start ?? "the beginning"} to the end.
-      </p>
-      ${(search || filter) && html`<${Notice} tone="info">The search and the filter do not apply to the file.<//>`}
+      <${Summary} ...${view} />
       <div class="fields">
         <${Select} label="Format" options=${FORMATS} onChange=${(event) => setFormat(event.target.value)} />
-        <${Select} label="Values" name="value_format" options=${values} />
-        ${["csv", "jsonl"].includes(format) && html`<${Select} label="Bytes" name="encoding" options=${ENCODINGS} />`}
-        ${format === "csv" && html`<${Select} label="Formulas" name="exact_text" options=${EXACT_TEXT} />`}
+        ${!view.selection.value_format && html`
+          <${Select} label="Values" options=${VALUES} onChange=${(event) => setValues(event.target.value)} />`}
       </div>
-      ${warning && html`<${Notice} tone="warn" title="The download has started with a warning"><p>${warning}</p><//>`}
+      ${["csv", "jsonl"].includes(format) && html`
+        <div class="fields">
+          <${Select} label="Bytes" options=${ENCODINGS} value=${encoding}
+            onChange=${(event) => setEncoding(event.target.value)} />
+          ${format === "csv" && html`<${Select} label="Formulas" name="exact_text" options=${EXACT_TEXT} />`}
+        </div>`}
+      ${received >= 0 && html`
+        <p class="muted">${received ? `${bytes(received)} received` : "Reading the records"}. Keep this dialog open.</p>`}
+      ${warnings?.length > 0 && html`
+        <${Notice} tone="warn" title="The file was saved, with warnings">
+          ${warnings.map((text) => html`<p>${sentence(text)}</p>`)}
+        <//>`}
     <//>`;
 }
 
+/** `shown` returns the `selection` and the `records` on the screen. */
 export const Download = (properties) => html`
   <${DialogButton} label="Download" icon="download">
     ${(close) => html`<${DownloadForm} ...${properties} close=${close} />`}

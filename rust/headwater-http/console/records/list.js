@@ -18,7 +18,8 @@ export function transactionBadge({ transaction }) {
   return label && html`<${Badge} tone=${tone}>${label}<//>`;
 }
 
-export const recordId = ({ partition, offset }) => `${partition}:${offset}`;
+/** With the id of the topic, a link can tell that the topic was created again. */
+export const recordId = ({ partition, offset }, topicId) => `${partition}:${offset}${topicId ? `@${topicId}` : ""}`;
 
 /** Shows the beginning of a key or a value. */
 export function preview({ text, binary }) {
@@ -30,15 +31,15 @@ export function preview({ text, binary }) {
 
 const shown = (record, name) => (record.decoded?.[name] ? { text: record.decoded[name] } : content(record, name));
 const showValue = (record) => preview(shown(record, "value"));
-const showOffset = (record) => html`
+const showOffset = (record, topicId) => html`
   ${transactionBadge(record)}
-  <a class="row-link" href=${linkWith({ record: recordId(record) })}
+  <a class="row-link" href=${linkWith({ record: recordId(record, topicId) })}
     aria-label="Offset ${record.offset} of partition ${record.partition}">${record.offset}</a>`;
 
-const COLUMNS = [
+const recordColumns = (topicId) => [
   { title: "Local time", kind: "time", show: ({ timestamp }) => localTime(timestamp) },
   { title: "Partition", kind: "number", value: "partition" },
-  { title: "Offset", kind: "number", show: showOffset },
+  { title: "Offset", kind: "number", show: (record) => showOffset(record, topicId) },
   { title: "Key", kind: "data", show: (record) => preview(shown(record, "key")) },
 ];
 
@@ -62,10 +63,11 @@ function fieldColumns(records) {
   return partial.size ? [...columns, rest] : columns;
 }
 
-export function RecordList({ records, asColumns }) {
+export function RecordList({ records, topicId, asColumns }) {
   const values = useMemo(
     () => (asColumns ? fieldColumns(records) : [{ title: "Value", kind: "data rest", show: showValue }]),
     [records, asColumns],
   );
-  return html`<${Grid} label="records" columns=${[...COLUMNS, ...values]} rows=${records} rowKey=${recordId} />`;
+  const columns = [...recordColumns(topicId), ...values];
+  return html`<${Grid} label="records" columns=${columns} rows=${records} rowKey=${recordId} />`;
 }

@@ -11,7 +11,7 @@ import { Notice } from "../components/status.js";
 import { counted } from "../format.js";
 import { useTask } from "../resource.js";
 import { queryString } from "../router.js";
-import { html, useState } from "../view.js";
+import { html, useRef, useState } from "../view.js";
 import { NUMBER_FORMATS, content, withContent } from "./bytes.js";
 
 const PLAIN_FORMATS = { utf8: "Text", base64: "Base64", null: "Null" };
@@ -22,15 +22,39 @@ const EDITABLE_HEADERS_MAX = 50;
 
 const plainFormat = ({ text, binary }) => (text === null ? "null" : binary ? "base64" : "utf8");
 
+const withLineFeeds = (text) => text.replace(/\r\n?/g, "\n");
+
+/**
+ * Applies an edit to `text`. A text field reports `edited` with only line feeds, so the part before and after the
+ * change comes from `text`. New lines end like its first one.
+ */
+function applyEdit(text, edited) {
+  if (!text?.includes("\r")) return edited;
+  const characters = text.match(/\r\n|[^]/g);
+  const before = withLineFeeds(text);
+  const shorter = Math.min(before.length, edited.length);
+  let [head, tail] = [0, 0];
+  while (head < shorter && before[head] === edited[head]) head++;
+  while (head + tail < shorter && before.at(-1 - tail) === edited.at(-1 - tail)) tail++;
+  const typed = edited.slice(head, edited.length - tail).replaceAll("\n", text.match(/\r\n|\r|\n/)[0]);
+  return characters.slice(0, head).join("") + typed + characters.slice(before.length - tail).join("");
+}
+
 /** Edits a text and its format. `onChange` gets the new text, and the format if the user has chosen one. */
 function BytesField({ label, text, format, formats, rows = 1, help, onChange }) {
   const [tooLong] = useState(text?.length > EDITABLE_LENGTH_MAX);
+  // The text returns when the user chooses another format after Null.
+  const beforeNull = useRef(null);
   if (tooLong) return html`<p class="muted">${label}: too long to edit, and sent unchanged.</p>`;
+  function onFormat({ target: { value } }) {
+    onChange(value === "null" ? null : (text ?? beforeNull.current ?? ""), value);
+    beforeNull.current = value === "null" ? text : null;
+  }
   return html`
-    <${Field} label=${label} as="textarea" rows=${rows} value=${text ?? ""} placeholder=${text === null ? "null" : ""}
-      help=${help} onInput=${(event) => onChange(event.target.value)} />
+    <${Field} label=${label} as="textarea" rows=${rows} value=${withLineFeeds(text ?? "")} help=${help}
+      placeholder=${text === null ? "null" : ""} onInput=${(event) => onChange(applyEdit(text, event.target.value))} />
     <${Select} label="Format" aria-label="Format of ${label}" options=${formats} value=${format}
-      onChange=${({ target: { value } }) => (value === "null" ? onChange(null) : onChange(text ?? "", value))} />`;
+      onChange=${onFormat} />`;
 }
 
 function HeaderValue({ header, onChange }) {
@@ -58,10 +82,19 @@ function Headers({ headers, onChange }) {
   return html`
     ${headers.map(row)}
     <div>
-      <button type="button" onClick=${() => onChange([...headers, { key: "", value: "" }])}>
+      <button type="button" onClick=${() => onChange([...headers, { key: "", value: "", isNew: true }])}>
         <${Icon} name="add" />Add header
       </button>
     </div>`;
+}
+
+/** Returns the headers to send: without the rows that the user has added and left blank. */
+function filledHeaders(headers) {
+  const isUnnamed = (header) => header.isNew && !header.key.trim();
+  if (headers.some((header) => isUnnamed(header) && content(header, "value").text)) {
+    throw new Error("a header has a value, but no name");
+  }
+  return headers.filter((header) => !isUnnamed(header)).map(({ isNew, ...header }) => header);
 }
 
 /** Returns the `parts` for which the registry has a subject of `topic`, or the `error` of the registry. */
@@ -85,7 +118,8 @@ function ProduceForm({ topic: source, record, formats, close }) {
     ({ ...record, topic: source, key: initial("key"), value: initial("value") }));
   const [chosenPartition, setPartition] = useState(null);
   const [schemas, setSchemas] = useState({ parts: [] });
-  const { topic, headers } = draft;
+  const { headers } = draft;
+  const topic = draft.topic.trim();
   useTask((signal) => schemasOf(topic).then((found) => signal.aborted || setSchemas(found)), [topic]);
 
   const isCopy = (name) => "offset" in record && !draft[name].edited;
@@ -103,7 +137,7 @@ function ProduceForm({ topic: source, record, formats, close }) {
     const current = await schemasOf(topic);
     setSchemas(current);
     if (current.error && !schemas.error && PARTS.some(topicDecides)) throw current.error;
-    const body = { records: [{ headers, partition: optionalNumber(partition) }] };
+    const body = { records: [{ headers: filledHeaders(headers), partition: optionalNumber(partition) }] };
     for (const name of PARTS) {
       const [format, keepsBytes] = [formatOf(name, current), isCopy(name) && !topicDecides(name)];
       const bytes = keepsBytes ? content(record, name) : { text: draft[name].text, binary: format === "base64" };
@@ -116,8 +150,14 @@ function ProduceForm({ topic: source, record, formats, close }) {
   }
   function field(label, name, rows) {
     const format = formatOf(name, schemas);
-    const set = (text, format = draft[name].format) =>
-      setDraft({ ...draft, [name]: { text, format: text === null ? undefined : format, edited: true } });
+    function set(typed, chosen) {
+      // A key that was cleared is no key. An empty one would send all such records to one partition.
+      const text = name === "key" && typed === "" && !chosen ? null : typed;
+      const format = chosen === "null" ? undefined : (chosen ?? draft[name].format);
+      const first = initial(name);
+      const edited = text !== first.text || (format ?? "utf8") !== (first.format ?? "utf8");
+      setDraft({ ...draft, [name]: { text, format, edited } });
+    }
     const help = format === "auto" && (isCopy(name) && !topicDecides(name)
       ? "Keeps its bytes and its schema unless you edit it."
       : `Write JSON. It is encoded with the newest schema of ${topic}-${name}.`);
@@ -137,7 +177,7 @@ function ProduceForm({ topic: source, record, formats, close }) {
       ${field("Value", "value", 7)}
       <${Headers} headers=${headers} onChange=${(headers) => setDraft({ ...draft, headers })} />
       <div class="fields">
-        <${Field} label="Topic" value=${topic} required
+        <${Field} label="Topic" value=${draft.topic} required
           onInput=${(event) => setDraft({ ...draft, topic: event.target.value })} />
         <${Field} label="Partition" type="number" min="0" placeholder="By the key" value=${partition}
           onInput=${(event) => setPartition(event.target.value)} />

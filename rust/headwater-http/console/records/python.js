@@ -2,11 +2,16 @@
 
 import { DialogButton } from "../components/dialog.js";
 import { Copy } from "../components/form.js";
+import { Loading } from "../components/status.js";
 import { shortened } from "../format.js";
-import { Session, html, useContext } from "../view.js";
+import { useTask } from "../resource.js";
+import { Session, html, useContext, useState } from "../view.js";
 import { content, hex, printable, toBytes } from "./bytes.js";
 
 const SHOWN_LENGTH_MAX = 20_000;
+const TEXT_OPTIONS = [
+  "search", "search_in", "filter", "key_format", "value_format", "envelope", "bad_rows", "isolation_level",
+];
 const CONFIG_FILE = "'client.properties'";
 
 function escape(code) {
@@ -26,22 +31,21 @@ const program = (session, ...lines) => [
   ...lines,
 ].filter(Boolean).join("\n") + "\n";
 
-/** Returns a program that reads the selected range into a DataFrame. */
-export function readingCode(session, topic, selection) {
-  const { partitions, start, search, filter } = selection;
+/** Returns a program that reads a table with these options into a DataFrame. */
+export function readingCode(session, topic, table) {
   const config = session.secured ? `, config={'config_file': ${CONFIG_FILE}}` : "";
   const options = [
-    partitions && `partitions=[${partitions.split(",").map(integerOrString).join(", ")}]`,
-    start && `start=${integerOrString(start)}`,
-    ...["key_format", "value_format", "isolation_level"]
-      .map((name) => selection[name] && `${name}=${string(selection[name])}`),
+    table.partitions && `partitions=[${table.partitions.split(",").map(integerOrString).join(", ")}]`,
+    ...["start", "end"].map((name) => table[name] && `${name}=${integerOrString(table[name])}`),
+    ...TEXT_OPTIONS.map((name) => table[name] && `${name}=${string(table[name])}`),
     "include_metadata=True",
   ];
   return program(
     session,
     `topic = headwater.Topic(${string(topic)}, ${target(session)}${config})`,
-    (search || filter) && "# The search does not apply here: filter the DataFrame instead.",
-    `records = topic.to_pandas(${options.filter(Boolean).join(", ")})`,
+    "records = topic.to_pandas(",
+    ...options.map((option) => option && `    ${option},`),
+    ")",
     "print(records)",
   );
 }
@@ -65,13 +69,18 @@ export function producingCode(session, topic, record) {
   );
 }
 
-/** `code` gets the `Session` and returns the program. */
-export function CopyAsPython({ code }) {
+function Program({ code }) {
   const session = useContext(Session);
-  const show = (text) => html`
+  const [text, setText] = useState(null);
+  useTask(async (signal) => setText(await code(session, signal)), []);
+  if (text === null) return html`<${Loading} />`;
+  return html`
     <div class="card code unwrapped" tabindex="0" role="group" aria-label="Program">
       ${shortened(text, SHOWN_LENGTH_MAX)}
     </div>
     <div class="row end"><${Copy} text=${text} /></div>`;
-  return html`<${DialogButton} label="Copy as Python" icon="code">${() => show(code(session))}<//>`;
 }
+
+/** `code` gets the `Session` and a signal, and returns the program or a promise of it. */
+export const CopyAsPython = ({ code }) =>
+  html`<${DialogButton} label="Copy as Python" icon="code">${() => html`<${Program} code=${code} />`}<//>`;

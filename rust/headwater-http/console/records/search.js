@@ -6,6 +6,7 @@ import { Failure, Loading, Warnings } from "../components/status.js";
 import { Pager } from "../components/table.js";
 import { counted, number } from "../format.js";
 import { sleep, useEventCount, useTask } from "../resource.js";
+import { pushQuery, route } from "../router.js";
 import { html, useState } from "../view.js";
 import { RecordList } from "./list.js";
 
@@ -13,6 +14,9 @@ const PAGE_RECORDS = 50;
 const PAGE_LENGTH_MAX = 4e6;
 const RETRY_SECONDS = 2;
 const NEW_PAGE = { records: [], warnings: [], scanned: 0, busy: true };
+
+// Where each page after the first begins. The URL only has the current one.
+let cursors = history.state?.cursors ?? [];
 
 const isTemporary = ({ status }) => status === 503 || status === 504;
 
@@ -38,13 +42,14 @@ function NoRecords({ complete, search }) {
   return html`<${Empty} title="No records">Produce a record, or choose another start.<//>`;
 }
 
-export function Search({ topic, selection, asColumns }) {
-  // Where each page after the first begins.
-  const [cursors, setCursors] = useState([]);
+/** Sets `shown.current` to a function that returns what is on the screen. */
+export function Search({ topic, selection, asColumns, shown }) {
+  const { from, page: numberText } = route().query;
+  const pageNumber = from ? Number(numberText) || 2 : 1;
   const [page, setPage] = useState(NEW_PAGE);
   useTask(async (signal) => {
     const stopper = new AbortController();
-    let page = { ...NEW_PAGE, next: cursors.at(-1) };
+    let page = { ...NEW_PAGE, next: from };
     while (!signal.aborted) {
       setPage({ ...page, stop: () => stopper.abort() });
       if (!page.busy) return;
@@ -52,24 +57,29 @@ export function Search({ topic, selection, asColumns }) {
       page = await extend(page, topic, selection, AbortSignal.any([signal, stopper.signal]))
         .catch((error) => ({ ...page, busy: isTemporary(error), error: !stopper.signal.aborted && error }));
     }
-  }, [cursors, useEventCount("refresh")]);
+  }, [from, useEventCount("refresh")]);
 
   const { records, busy, error, complete } = page;
   const isSearch = selection.search || selection.filter;
-  function turn(cursors) {
-    setPage(NEW_PAGE);
-    setCursors(cursors);
+  shown.current = () => ({ selection, records });
+  // Someone who has opened a link does not know the pages before it.
+  const knowsPrevious = pageNumber <= 2 || (cursors[pageNumber - 2] === from && cursors[pageNumber - 3]);
+  function turn(number, cursor) {
+    if (number > 1) cursors = Object.assign(cursors[pageNumber - 2] === from ? cursors : [], { [number - 2]: cursor });
+    if (from) cursors[pageNumber - 2] = from;
+    pushQuery(number > 1 ? { page: number, from: cursor } : { page: null, from: null }, { cursors });
   }
+  const onPrevious = () => turn(knowsPrevious ? pageNumber - 1 : 1, cursors[pageNumber - 3]);
   return html`
     <${Failure} error=${error} />
     <${Warnings} texts=${page.warnings} />
     ${records.length
-      ? html`<${RecordList} records=${records} asColumns=${asColumns} />`
+      ? html`<${RecordList} records=${records} topicId=${page.topic_id} asColumns=${asColumns} />`
       : !busy && !error && html`<${NoRecords} complete=${complete} search=${isSearch} />`}
     ${busy && html`<${Loading}>Reading…<button onClick=${page.stop}>Stop</button><//>`}
-    <${Pager} onPrevious=${cursors.length > 0 && (() => turn(cursors.slice(0, -1)))}
-      onNext=${!busy && !complete && page.next && (() => turn([...cursors, page.next]))}>
-      Page ${cursors.length + 1} · ${counted(records.length, "record")}
-      ${isSearch && ` · ${number(page.scanned)} searched`}
+    <${Pager} previous=${knowsPrevious ? "Previous" : "First"} onPrevious=${from && onPrevious}
+      onNext=${!busy && !complete && page.next && (() => turn(pageNumber + 1, page.next))}>
+      Page ${pageNumber} · ${counted(records.length, "record")}
+      ${(isSearch || selection.end) && ` · ${number(page.scanned)} searched`}
     <//>`;
 }
