@@ -74,15 +74,15 @@ def replay(
     you have not called `stop`, it exits with status 1.
 
     Args:
-        data: a DataFrame of pandas or Polars, an Arrow table, or anything else that `Producer.send_arrow` takes. Or
-            files, as in `Producer.send_file`: all their rows are checked first, and then read again as they are due.
+        data: a DataFrame of pandas or Polars, an Arrow table, or anything else that `Producer.send_arrow` takes.
+            Or files, as in `Producer.send_file`: all their rows are checked first, and read again when they are due.
         cluster: a `Broker`, or the address of any Kafka-compatible cluster.
         topic: the topic that gets the rows.
         rate: rows per second; default: 10, unless you give `time`.
         time: a column with timestamps, dates, durations or ISO 8601 text. The rows are as far apart as their times.
             A row whose time is null, or earlier than one before it, follows at once, as a late event does.
         speed: how many times faster than `time` says; 3600 sends an hour each second. Default: 1.
-        key, value, headers, partition, value_format, schema_registry: as in `Producer.send_arrow`. Files only take `key`.
+        key, value, headers, partition, value_format, schema_registry: as in `Producer.send_arrow`; files take `key`.
         timestamp: the column with the timestamps of the records; default: `__timestamp`, or else the current time.
         file_options: the other arguments of `Producer.send_file`, such as `{"encoding": "cp1252"}`.
         config: settings of the `Producer`.

@@ -31,6 +31,7 @@ _SEPARATORS = ",;\t|"
 # The header is among this many rows.
 _HEAD_ROWS = 50
 _HEAD_CHARACTERS = 1 << 16
+_TAIL_CHARACTERS = 200
 _BATCH_ROWS_MAX = 16_384
 # A query costs as much as splitting this many bytes, so up to `_SMALL_FILES_MAX` smaller files share one.
 _SMALL_BYTES = 256 << 10
@@ -79,9 +80,11 @@ class CsvFile:
             with decoded(file, self._options.encoding) as text:
                 head = piece = text.read(_HEAD_CHARACTERS)
                 self._characters = quotes = 0
+                self._tail = ""
                 while piece:
                     self._characters += len(piece)
                     quotes += piece.count('"')
+                    self._tail = (self._tail + piece[-_TAIL_CHARACTERS:])[-_TAIL_CHARACTERS:]
                     piece = text.read(PIECE_BYTES)
                 self._has_mixed_line_ends = isinstance(text.newlines, tuple)
         self._may_end_in_quotes = quotes % 2 == 1
@@ -100,18 +103,21 @@ class CsvFile:
         self._codec = "none"
 
     def _find_separator(self, lines: list[str]) -> str:
-        """Asks DuckDB, unless the first line has only one candidate, and most lines have it too."""
+        """Asks DuckDB, unless the first lines leave only one candidate."""
         common = [each for each in _SEPARATORS if 2 * sum(each in line for line in lines) > len(lines)]
         first = [each for each in _SEPARATORS if lines and each in lines[0]]
-        if len(first) == 1 and (first[0] in common or not common):
+        if len(first) == 1 and (set(common) <= set(first) or first[0] in lines[1]):
             return first[0]
         if not first and not common:
             return ","
+        # DuckDB would split `1,5;2,5` at the commas.
+        if ";" in common and all(";" in line for line in lines[1:] if "," in line):
+            return ";"
         settings = "all_varchar=true, null_padding=true, strict_mode=false, sample_size=200"
         with _connected() as connection:
             query = f"SELECT Delimiter FROM sniff_csv({_pattern(self._path)}, {self._dialect()}, {settings})"
             found = connection.sql(query).fetchall()[0][0]
-        if found in common or (found in first and not common):
+        if found in (common or first):
             return str(found)
         raise MisuseError(
             "cannot tell what separates the fields", hint="name it with `delimiter`", arguments={"delimiter": None}
@@ -119,10 +125,11 @@ class CsvFile:
 
     def _dialect(self) -> str:
         """Returns the arguments that DuckDB's sniffer and its reader share."""
+        # With any `skip`, the sniffer no longer looks below a title.
+        skip = f", skip={self._options.header_line - 1}" if self._options.header_line else ""
         return (
             f"compression='{self._codec}', header=false, comment='', "
-            f"quote='{self._quote}', escape='{self._quote}', max_line_size={self._line_bytes_max}, "
-            f"skip={(self._options.header_line or 1) - 1}"
+            f"quote='{self._quote}', escape='{self._quote}', max_line_size={self._line_bytes_max}{skip}"
         )
 
     def _settings(self, *, is_strict: bool = True) -> str:
@@ -145,19 +152,31 @@ class CsvFile:
         """
         if self._is_empty:
             return
+        self._check_last_quote()
         is_first = True
+        batch = None
         for batch in self._all_rows() if self._split is None else self._split:
             start = self._read_header(batch) if is_first else 0
             if start is not None:
                 is_first = False
                 yield TableRows(batch.slice(start))
         self._split = None
+        # An inch mark elsewhere makes the number of quotes even.
+        self._may_end_in_quotes = bool(batch) and not self._ends_with(batch)
+        self._check_last_quote()
+
+    def _ends_with(self, batch: Any) -> bool:
+        """Returns whether the last row has the letters and digits with which the file ends."""
+        row = "".join(column[-1].as_py() or "" for column in batch.columns)
+        row, tail = (re.sub(r"\W", "", text) for text in (row, self._tail))
+        return tail.endswith(row) or row.endswith(tail)
 
     def _all_rows(self) -> Iterator[Any]:
-        with _connected(self._adapt) as connection:
-            self._check_last_quote(connection)
-            with connection.sql(self._query()).to_arrow_reader(self._batch_rows) as reader:
-                yield from reader
+        with (
+            _connected(self._adapt) as connection,
+            connection.sql(self._query()).to_arrow_reader(self._batch_rows) as reader,
+        ):
+            yield from reader
 
     def _read_header(self, batch: Any) -> int | None:
         """Returns the index of the first row of data; None if the batch begins with too many empty rows."""
@@ -175,12 +194,14 @@ class CsvFile:
         self.titles = list(filter(None, (" ".join(row).strip() for row in rows[: max(start - 1, 0)])))
         return start
 
-    def _check_last_quote(self, connection: Any) -> None:
+    def _check_last_quote(self) -> None:
         """With padding, the strict parser drops all that follows a quote that is never closed. The other keeps it."""
         if not (self._quote and self._may_end_in_quotes):
             return
         queries = [f"SELECT count(COLUMNS(*)) {self._query(is_strict=is_strict)}" for is_strict in (True, False)]
-        if len({connection.sql(query).fetchall()[0] for query in queries}) > 1:
+        with _connected(self._adapt) as connection:
+            strict, lenient = (connection.sql(query).fetchall() for query in queries)
+        if strict != lenient:
             self._adapt("unterminated quote")
             raise MisuseError("a quote is never closed", hint=_QUOTE_HINT)
         self._may_end_in_quotes = False
