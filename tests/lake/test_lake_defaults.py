@@ -208,3 +208,14 @@ def test_a_merge_in_delta_deletes_the_files_of_expired_versions(new_lake: Callab
     DeltaTable(table.to).alter.set_table_properties({"delta.deletedFileRetentionDuration": "interval 0 seconds"})
     assert files_after_merge() == 4
     table.check_complete()
+
+
+def test_the_lag_grows_between_commits_until_one_is_full(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("headwater.lake._workers.worker.LOOKUP_SECONDS_MAX", 0.05)
+    directory.send(1)
+    with directory.exporter(commit_interval="1h", commit_records=2) as exporter:
+        exporter.catch_up()
+        directory.send(1)
+        until(lambda: exporter.progress.lag == 1)
+        directory.send(1)
+        until(lambda: exporter.progress.records == 3)

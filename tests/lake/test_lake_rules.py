@@ -197,3 +197,20 @@ def test_a_sink(directory: Lake) -> None:
         run("emial")
     run("email")
     assert "email" not in directory.read().column_names
+
+
+def test_an_overwrite_forgets_no_rule(directory: Lake) -> None:
+    directory.send([ORDER])
+    directory.export(drop="email", filter="city = Oslo")
+    with pytest.raises(MisuseError, match="would lack the rules for `email`; `city = Oslo`"):
+        directory.export(overwrite=True)
+    assert directory.export(overwrite=True, hash="email", filter="city = Oslo").records == 1
+
+
+def test_a_dropped_parent_takes_its_selected_fields_along(new_lake: Callable[..., Lake]) -> None:
+    table = new_lake("delta")
+    table.send([ORDER])
+    table.export(columns=["n", "to.email"])
+    table.export(drop="to")
+    lake.erase(table.to, "n = 7", purge=True)
+    assert EMAIL.encode() not in stored_bytes(table.to)

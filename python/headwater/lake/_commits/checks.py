@@ -5,6 +5,7 @@ from __future__ import annotations
 from headwater._headwater import Loss
 from headwater._process.extras import require
 from headwater.errors import MisuseError
+from headwater.lake._messages import listed
 from headwater.lake._options import Settings
 from headwater.lake._records.feed import Feed, check_topic
 from headwater.lake._records.plans import pin
@@ -40,6 +41,21 @@ def check_can_hold(stored: State, topic: str) -> None:
                 hint="leave out `hold_retention`, or export the whole topic to a new table",
                 arguments={name: None, "hold_retention": None},
             )
+
+
+def check_keeps_rules(table: Table, given: Reading) -> None:
+    """Rejects an `overwrite` that would store what the old table has left out, only because a rule was forgotten."""
+    assert table.state is not None
+    stored = table.state.reading
+    missing = [f"`{path}`" for path in sorted(stored.rules.paths - given.rules.paths)]
+    if stored.filter and not given.filter:
+        missing.append(f"`{stored.filter}`")
+    if missing:
+        raise MisuseError(
+            f"the new table would lack the rules for {listed(missing)}",
+            hint="repeat them in `drop`, `hash` and `filter`; to give them up, delete the table",
+            arguments=dict.fromkeys(["drop", "hash", "filter"]),
+        )
 
 
 def check_has_records(feed: Feed, table: Table) -> None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from headwater._headwater import Migration, Retyping, TableColumns, TableRows
+from headwater._headwater import Migration, Retyping, TableRows
 from headwater._runtime.waits import waiting
 from headwater.errors import MisuseError
 from headwater.lake._messages import listed, log
@@ -58,8 +58,11 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
 
     def converted(rows: TableRows) -> TableRows:
         hashed = _hashed_columns(state)
-        others = rows.convert(state.fields.without(hashed))
-        return _with_columns_of(retyping.rows(migration.rows(others)), rows, hashed)
+        if not hashed:
+            return retyping.rows(migration.rows(rows))
+        from headwater.lake._records.masking import overlaid
+
+        return overlaid(rows, retyping.rows(migration.rows(rows.convert(state.fields.without(hashed)))))
 
     def repairs_rows(file: DataFile) -> bool:
         with Readers(table) as readers:
@@ -112,7 +115,11 @@ def _plan(
         texts = [name for name in becoming_text(state.fields, retyping.columns) if name not in kept]
         if not texts:
             fields = with_rules(retyping.columns, state.reading.rules)
-            after = with_columns(state, table, found, _in_stored_order(state.fields, fields) if hashed else fields)
+            if hashed:
+                from headwater.lake._records.masking import overlaid_columns
+
+                fields = overlaid_columns(state.fields, fields)
+            after = with_columns(state, table, found, fields)
             warn_about_mixed_meanings(state, after, found)
             return after, retyping
         kept += texts
@@ -122,22 +129,3 @@ def _hashed_columns(state: State) -> list[str]:
     """Returns the columns that have a hash at any level. They stay as they are, whatever type its value has."""
     hashed = state.reading.rules.hashed
     return [name for name in state.fields.names if any(covers(rule, name) or covers(name, rule) for rule in hashed)]
-
-
-def _in_stored_order(stored: TableColumns, retyped: TableColumns) -> TableColumns:
-    import pyarrow as pa
-
-    fields = {field.name: field for field in [*pa.schema(stored), *pa.schema(retyped)]}
-    return TableColumns(pa.schema(list(fields.values())))
-
-
-def _with_columns_of(rows: TableRows, other: TableRows, names: list[str]) -> TableRows:
-    if not names:
-        return rows
-    import pyarrow as pa
-
-    batch = pa.record_batch(rows)
-    source = pa.record_batch(other)
-    for name in names:
-        batch = batch.append_column(source.schema.field(name), source[name])
-    return TableRows(batch)

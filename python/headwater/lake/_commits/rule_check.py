@@ -12,6 +12,7 @@ from headwater.errors import HeadwaterError, MisuseError
 from headwater.lake._commits.transfer import Transfer
 from headwater.lake._records.columns import field_paths
 from headwater.lake._rule_options import Rule
+from headwater.lake._state.state import State
 from headwater.lake._stores.store import SLOW_SECONDS
 
 
@@ -37,11 +38,17 @@ def check_rules(rules: Sequence[Rule], transfers: Sequence[Transfer]) -> None:
             raise _error(rule, f"no record of its topics has the field `{min(fields)}`")
 
 
-def _in_table(transfer: Transfer, rules: list[Rule]) -> Iterator[tuple[Rule, set[str]]]:
+def _stored(transfer: Transfer) -> State | None:
     state = transfer.open().state
     transfer.close()
-    for rule in rules if state else ():
-        assert state is not None
+    return state
+
+
+def _in_table(transfer: Transfer, rules: list[Rule]) -> Iterator[tuple[Rule, set[str]]]:
+    state = _stored(transfer)
+    if state is None:
+        return
+    for rule in rules:
         if rule.option != "filter":
             yield rule, {*field_paths(state.fields), *state.reading.rules.paths}
         elif rule.text in (state.reading.filter or ""):
@@ -49,8 +56,7 @@ def _in_table(transfer: Transfer, rules: list[Rule]) -> Iterator[tuple[Rule, set
 
 
 def _in_topic(transfer: Transfer, rules: list[Rule]) -> Iterator[tuple[Rule, set[str]]]:
-    state = transfer.open().state
-    transfer.close()
+    state = _stored(transfer)
     read = transfer.settings.read
     options = state.reading.applied_to(read) if state and state.reading.has_had_rows else read
     options = replace(options, columns=None, filter=None, start=None, current_state=None, bad_rows="column")

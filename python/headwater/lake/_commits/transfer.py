@@ -7,13 +7,13 @@ pipeline, which retries after errors and reports the waits.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import replace
 from datetime import date
-from typing import Any, assert_never
+from typing import assert_never
 
 from headwater._clients.types import Offsets
-from headwater._headwater import ExportPlan, Migration, TableRows, pinned
+from headwater._headwater import pinned
 from headwater._runtime.checkpoints import warn_of_loss
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
@@ -23,31 +23,26 @@ from headwater.lake._commits.failures import note_failure
 from headwater.lake._commits.merge import merge_files
 from headwater.lake._commits.retention import Expiry, prune
 from headwater.lake._commits.retype import retype
+from headwater.lake._commits.writer import Writer
 from headwater.lake._errors import ConflictError, MissingFileError, TooManyChangesError
 from headwater.lake._formats.detection import open_table
-from headwater.lake._messages import listed, log, warn
+from headwater.lake._messages import log
 from headwater.lake._options import Settings, WriteOptions
 from headwater.lake._progress import Progress
-from headwater.lake._records.bad_records import check_fits, naming_choices, warn_about_misfits
-from headwater.lake._records.column_warnings import warn_about_hidden_columns, warn_about_new_columns
-from headwater.lake._records.columns import field_paths
-from headwater.lake._records.feed import Feed, apply_rules
-from headwater.lake._records.plans import Plans, ends_of, fetching, pin
-from headwater.lake._records.recognition import warn_if_decodable
+from headwater.lake._records.feed import Feed
+from headwater.lake._records.plans import Plans, ends_of, pin
 from headwater.lake._rule_options import rules_of_topic
 from headwater.lake._state.partitioning import Level, Partitioning
 from headwater.lake._state.reading import Reading
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import SLOW_SECONDS, storage_errors
-from headwater.lake._tables.data_files import Commit, committing
-from headwater.lake._tables.folders import check_levels
-from headwater.lake._tables.table import DataFile, Table
+from headwater.lake._tables.table import Table
 
 COMMIT_RECORDS = 2_000_000
 
 
 class Transfer:
-    """One run of an export.
+    """One run of an export, for one topic.
 
     Args:
         send_dead_letters: gets the bad records before the commit that skips them.
@@ -63,11 +58,9 @@ class Transfer:
         warn_of_loss: Callable[[str], object] = warn_of_loss,
     ) -> None:
         self.topic = topic
-        self.progress = Progress()
         # The group with which the table holds the retention of its topic. None until `claim` has succeeded.
         self.hold: str | None = None
         self.settings = settings
-        self._send_dead_letters = send_dead_letters
         self._on_commit = on_commit
         rules, filter = rules_of_topic(settings.rules, topic)
         read = replace(settings.read, filter=filter)
@@ -76,6 +69,7 @@ class Transfer:
         self._feed = Feed(
             self._plans, is_export=True, has_dead_letters=send_dead_letters is not None, warn_of_loss=warn_of_loss
         )
+        self._writer = Writer(self._feed, settings, send_dead_letters)
         write = settings.write
         self._course = decision.Course(
             records_max=int(write.commit_records or COMMIT_RECORDS),
@@ -95,14 +89,16 @@ class Transfer:
         self._pruned_for: date | None = None
         self._expiry = Expiry()
         self._has_merged = False
-        self._has_reported_dead_letters = False
-        self._has_reported_bytes = False
         self._has_caught_up = False
         self._may_have_failure = True
 
     def next_options(self) -> WriteOptions:
         """Returns the options of the exporter's next run, which must not overwrite or retype the table again."""
         return replace(self.settings.write, overwrite=self._must_overwrite, retype=self._course.must_retype)
+
+    @property
+    def progress(self) -> Progress:
+        return self._writer.progress
 
     @property
     def records_max(self) -> int:
@@ -186,6 +182,7 @@ class Transfer:
         self._maintain(table, is_following)
 
     def _overwrite(self, table: Table, is_following: bool) -> None:
+        checks.check_keeps_rules(table, self._plans.given)
         if self.settings.read.start is None:
             checks.check_has_records(self._feed, table)
         with table.overwriting() as new:
@@ -236,7 +233,8 @@ class Transfer:
             if isinstance(step, decision.Retype):
                 retype(table, self._feed, self._state, step.ends, self.settings.encoding)
                 return decision.Retyped()
-            self._write(table, self._state, step)
+            self._writer.commit(table, self._state, step, self._expiry.first_day or date.min, self.open().name)
+            self._on_commit()
             return decision.Committed()
         except TooManyChangesError as error:
             return decision.TooLarge(error.records)
@@ -292,7 +290,8 @@ class Transfer:
         self._state = state = replace(state, group=self.hold or state.group)
         self._accepted_gap = table.gap
         lag = sum(max(end - state.offsets[partition], 0) for partition, end in ends.items())
-        self.progress = replace(self.progress, lag=lag, end_offsets=self._feed.end_offsets(state), uncommitted=0)
+        end_offsets = self._feed.end_offsets(state)
+        self._writer.progress = replace(self.progress, lag=lag, end_offsets=end_offsets, uncommitted=0)
         return decision.Loaded(
             offsets=state.offsets,
             ends=ends,
@@ -321,109 +320,6 @@ class Transfer:
                 "the table stores changed options with its next records; until then, repeat them in each export"
             )
 
-    def _write(self, table: Table, before: State, step: decision.Write) -> None:
-        records, after = self._feed.read_next(table, before, step.ends)
-        self._check_commit(table, records, before, after)
-        changed = _changed_columns(before, after)
-        outdated = _outdated_files(table, before, after, changed)
-        if changed and table.state:
-            log.info("new or wider columns: %s; files to rewrite: %d", ", ".join(changed), len(outdated))
-        elif changed and after.schema.inference and records.value_schema and records.value_schema.names:
-            log.info("value schema: %s", records.value_schema)
-
-        encoding = self.settings.encoding
-        first_day = self._expiry.first_day or date.min
-        has_dead_letters = self._feed.has_dead_letters
-        if after.current:
-            # Only the current state needs pyarrow.
-            from headwater.lake._commits.current import Upsert, changes_of
-
-            rows = self._good_rows(changes_of(records, after, has_dead_letters=has_dead_letters), records, after)
-            upsert = Upsert(table, records, rows, after, is_last=step.is_last)
-            # Tombstones do not show the format.
-            state = upsert.state.with_reading(has_had_rows=before.reading.has_had_rows or upsert.has_values)
-            with committing(table, state, encoding) as commit:
-                upsert.write(commit, outdated)
-        else:
-            with committing(table, after, encoding, first_day) as commit:
-                for file in outdated:
-                    commit.rewrite([file])
-                commit.append(self._good_rows(_batches(records, with_records=has_dead_letters), records, after))
-        self._count(commit, before, after)
-        self._on_commit()
-
-        warn_about_misfits(after, records, commit.bad_rows)
-        if table.lists_files and outdated and (dropped := _dropped_fields(before, after)):
-            log.warning("earlier versions of the table still have %s, until they expire", listed(dropped))
-        if changed and self._table and not self._table.lists_files:
-            warn_about_hidden_columns(self._table.name, after)
-        if commit.expired_rows and (level := after.partitioning.time_level):
-            first_day = level.start_of_period(first_day)
-            warn(
-                f"`retention` only keeps the days from {first_day}; older records left out: {commit.expired_rows:,}",
-                arguments={"retention": None},
-            )
-
-    def _check_commit(self, table: Table, records: ExportPlan, before: State, after: State) -> None:
-        """Stops a commit that the table cannot take, and warns of what the user may not expect."""
-        if not self._send_dead_letters:
-            check_fits(records, after)
-        check_levels(after, is_new=table.state is None)
-        warn_about_new_columns(table.state, before, after)
-        if after.current:
-            checks.check_key_fields(before, after)
-        if not table.state:
-            if self.settings.retention_seconds is not None:
-                checks.check_has_periods(table, after)
-            self._feed.warn_of_late_start(before)
-        elif table.state.reading.has_had_rows and not (before.reading.value_format or self._has_reported_bytes):
-            self._has_reported_bytes = warn_if_decodable(self._plans, before, after.offsets)
-        # Bytes are never bad, unless a record needs a key.
-        can_be_bad = after.reading.is_decoded or after.has_keys
-        if self._send_dead_letters and not (can_be_bad or self._has_reported_dead_letters):
-            self._has_reported_dead_letters = True
-            warn("`dead_letters` has no effect, because the table has bytes", arguments={"dead_letters": None})
-
-    def _count(self, commit: Commit, before: State, after: State) -> None:
-        added = [file for file in commit.files if not file.replaces]
-        advance = sum(after.offsets.values()) - sum(before.offsets.values())
-        done = self.progress
-        self.progress = replace(
-            done,
-            records=done.records + done.uncommitted - commit.expired_rows,
-            bad_rows=done.bad_rows + commit.bad_rows,
-            commits=done.commits + 1,
-            files=done.files + len(added),
-            bytes_written=done.bytes_written + sum(file.size for file in added),
-            lag=max((done.lag or 0) - advance, 0),
-            end_offsets=self._feed.end_offsets(after),
-            uncommitted=0,
-        )
-
-    def _good_rows(self, batches: Iterator[TableRows], records: ExportPlan, state: State) -> Iterator[TableRows]:
-        """Yields and counts the rows for the table, and sends the dead letters."""
-        while True:
-            with fetching(records), naming_choices(records, state):
-                rows = next(batches, None)
-            if rows is None:
-                return
-            bad: list[Any] = []
-            if self._send_dead_letters:
-                rows, bad = rows.split_bad()
-                if bad:
-                    self._send_dead_letters([BadRecord(state.topic, *record) for record in bad])
-            done = self.progress
-            self.progress = replace(
-                done, uncommitted=done.uncommitted + len(rows), dead_letters=done.dead_letters + len(bad)
-            )
-            if rows:
-                yield apply_rules(rows, state.reading.rules)
-
-
-def _batches(records: ExportPlan, *, with_records: bool) -> Iterator[TableRows]:
-    """Begins to read at the first `next`, so that its errors and waits are reported like the later ones."""
-    yield from records.batches(with_records=with_records)
-
 
 def _needs_commit(table: Table, state: State) -> bool:
     """Returns whether a table needs a commit even if it gets no records."""
@@ -435,22 +331,3 @@ def _needs_commit(table: Table, state: State) -> bool:
     partitions_by_field = any(source != state.record.timestamp for source in state.partitioning.sources)
     names_fields = state.reading.columns is not None or partitions_by_field
     return not (state.reading.rules or (names_fields and state.reading.infers_fields))
-
-
-def _changed_columns(before: State, after: State) -> list[str]:
-    """Describes the fields that are new or have another type."""
-    old = before.columns.types()
-    return [f"{'.'.join(path)} {type}" for path, type in after.columns.types().items() if old.get(path) != type]
-
-
-def _dropped_fields(before: State, after: State) -> list[str]:
-    dropped = after.reading.rules.dropped
-    return sorted(dropped & field_paths(before.fields)) if dropped else []
-
-
-def _outdated_files(table: Table, before: State, after: State, changed: list[str]) -> list[DataFile]:
-    """Returns the files that a commit of `after` must write again."""
-    has_other_types = table.retyped(after) if table.has_schema else changed
-    has_new_values = Migration(before.schema.inference, after.schema.inference).affects(after.fields)
-    has_dropped_fields = before.reading.has_had_rows and _dropped_fields(before, after)
-    return table.files() if has_other_types or has_new_values or has_dropped_fields else []

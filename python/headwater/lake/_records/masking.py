@@ -30,7 +30,23 @@ def masked_columns(columns: TableColumns, rules: Rules) -> TableColumns:
     """Returns the columns that `masked` gives rows with these."""
     if not columns.names:
         return columns
-    return masked(TableRows(pa.RecordBatch.from_pylist([], pa.schema(columns))), rules).columns
+    return masked(_no_rows(columns), rules).columns
+
+
+def overlaid(rows: TableRows, changed: TableRows) -> TableRows:
+    """Replaces and adds the columns of `changed`. That keeps the hashes, which cannot be converted with the others."""
+    batches = [pa.record_batch(rows), pa.record_batch(changed)]
+    fields = {field.name: field for batch in batches for field in batch.schema}
+    arrays = {name: batch[name] for batch in batches for name in batch.column_names}
+    return TableRows(pa.record_batch(list(arrays.values()), schema=pa.schema(list(fields.values()))))
+
+
+def overlaid_columns(columns: TableColumns, changed: TableColumns) -> TableColumns:
+    return overlaid(_no_rows(columns), _no_rows(changed)).columns
+
+
+def _no_rows(columns: TableColumns) -> TableRows:
+    return TableRows(pa.RecordBatch.from_pylist([], pa.schema(columns)))
 
 
 def _members(fields: Any, arrays: list[pa.Array], parent: str, rules: Rules) -> dict[pa.Field, pa.Array]:

@@ -181,8 +181,9 @@ class Topic:
     def _lag(self) -> int | None:
         done = self.transfer.progress
         ends = self.ends
-        unread = self._unread or (done.end_offsets if self._exported_ends and not self.round else None)
-        if ends is None or unread is None:
+        unread = self._unread or done.end_offsets
+        # A round knows its own lag, and only a round knows where `end` is.
+        if ends is None or not unread or self.round or (done.lag is not None and self.transfer.settings.read.end):
             return done.lag
         # The table may be ahead of the last lookup, and it may leave out partitions.
         return sum(max(ends.get(partition, 0) - offset, 0) for partition, offset in unread.items())

@@ -1,0 +1,162 @@
+"""Writes the next records of a topic to its table in one commit, and counts them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from datetime import date
+from typing import Any
+
+from headwater._headwater import ExportPlan, Migration, TableRows
+from headwater._runtime.dead_letters import BadRecord
+from headwater.lake._commits import checks, decision
+from headwater.lake._messages import listed, log, warn
+from headwater.lake._options import Settings
+from headwater.lake._progress import Progress
+from headwater.lake._records.bad_records import check_fits, naming_choices, warn_about_misfits
+from headwater.lake._records.column_warnings import warn_about_hidden_columns, warn_about_new_columns
+from headwater.lake._records.columns import field_paths
+from headwater.lake._records.feed import Feed, apply_rules
+from headwater.lake._records.plans import fetching
+from headwater.lake._records.recognition import warn_if_decodable
+from headwater.lake._state.rules import covers
+from headwater.lake._state.state import State
+from headwater.lake._tables.data_files import Commit, committing
+from headwater.lake._tables.folders import check_levels
+from headwater.lake._tables.table import DataFile, Table
+
+
+class Writer:
+    """`send_dead_letters` gets the bad records before the commit that skips them."""
+
+    def __init__(
+        self, feed: Feed, settings: Settings, send_dead_letters: Callable[[list[BadRecord]], object] | None
+    ) -> None:
+        self.progress = Progress()
+        self._feed = feed
+        self._settings = settings
+        self._send_dead_letters = send_dead_letters
+        self._has_reported_dead_letters = False
+        self._has_reported_bytes = False
+
+    def commit(self, table: Table, before: State, step: decision.Write, first_day: date, location: str) -> None:
+        """Leaves out the rows before `first_day`. `location` is where readers will find the table."""
+        records, after = self._feed.read_next(table, before, step.ends)
+        self._check_commit(table, records, before, after)
+        changed = _changed_columns(before, after)
+        outdated = _outdated_files(table, before, after, changed)
+        if changed and table.state:
+            log.info("new or wider columns: %s; files to rewrite: %d", ", ".join(changed), len(outdated))
+        elif changed and after.schema.inference and records.value_schema and records.value_schema.names:
+            log.info("value schema: %s", records.value_schema)
+
+        encoding = self._settings.encoding
+        has_dead_letters = self._feed.has_dead_letters
+        if after.current:
+            # Only the current state needs pyarrow.
+            from headwater.lake._commits.current import Upsert, changes_of
+
+            rows = self._good_rows(changes_of(records, after, has_dead_letters=has_dead_letters), records, after)
+            upsert = Upsert(table, records, rows, after, is_last=step.is_last)
+            # Tombstones do not show the format.
+            state = upsert.state.with_reading(has_had_rows=before.reading.has_had_rows or upsert.has_values)
+            with committing(table, state, encoding) as commit:
+                upsert.write(commit, outdated)
+        else:
+            with committing(table, after, encoding, first_day) as commit:
+                for file in outdated:
+                    commit.rewrite([file])
+                commit.append(self._good_rows(_batches(records, with_records=has_dead_letters), records, after))
+        self._count(commit, before, after)
+
+        warn_about_misfits(after, records, commit.bad_rows)
+        if table.lists_files and outdated and (dropped := _dropped_fields(before, after)):
+            log.warning("earlier versions of the table still have %s, until they expire", listed(dropped))
+        if changed and not table.lists_files:
+            warn_about_hidden_columns(location, after)
+        if commit.expired_rows and (level := after.partitioning.time_level):
+            first_day = level.start_of_period(first_day)
+            warn(
+                f"`retention` only keeps the days from {first_day}; older records left out: {commit.expired_rows:,}",
+                arguments={"retention": None},
+            )
+
+    def _check_commit(self, table: Table, records: ExportPlan, before: State, after: State) -> None:
+        """Stops a commit that the table cannot take, and warns of what the user may not expect."""
+        if not self._send_dead_letters:
+            check_fits(records, after)
+        check_levels(after, is_new=table.state is None)
+        warn_about_new_columns(table.state, before, after)
+        if after.current:
+            checks.check_key_fields(before, after)
+        if not table.state:
+            if self._settings.retention_seconds is not None:
+                checks.check_has_periods(table, after)
+            self._feed.warn_of_late_start(before)
+        elif table.state.reading.has_had_rows and not (before.reading.value_format or self._has_reported_bytes):
+            self._has_reported_bytes = warn_if_decodable(self._feed.plans, before, after.offsets)
+        # Bytes are never bad, unless a record needs a key.
+        can_be_bad = after.reading.is_decoded or after.has_keys
+        if self._send_dead_letters and not (can_be_bad or self._has_reported_dead_letters):
+            self._has_reported_dead_letters = True
+            warn("`dead_letters` has no effect, because the table has bytes", arguments={"dead_letters": None})
+
+    def _count(self, commit: Commit, before: State, after: State) -> None:
+        added = [file for file in commit.files if not file.replaces]
+        advance = sum(after.offsets.values()) - sum(before.offsets.values())
+        done = self.progress
+        self.progress = replace(
+            done,
+            records=done.records + done.uncommitted - commit.expired_rows,
+            bad_rows=done.bad_rows + commit.bad_rows,
+            commits=done.commits + 1,
+            files=done.files + len(added),
+            bytes_written=done.bytes_written + sum(file.size for file in added),
+            lag=max((done.lag or 0) - advance, 0),
+            end_offsets=self._feed.end_offsets(after),
+            uncommitted=0,
+        )
+
+    def _good_rows(self, batches: Iterator[TableRows], records: ExportPlan, state: State) -> Iterator[TableRows]:
+        """Yields and counts the rows for the table, and sends the dead letters."""
+        while True:
+            with fetching(records), naming_choices(records, state):
+                rows = next(batches, None)
+            if rows is None:
+                return
+            bad: list[Any] = []
+            if self._send_dead_letters:
+                rows, bad = rows.split_bad()
+                if bad:
+                    self._send_dead_letters([BadRecord(state.topic, *record) for record in bad])
+            done = self.progress
+            self.progress = replace(
+                done, uncommitted=done.uncommitted + len(rows), dead_letters=done.dead_letters + len(bad)
+            )
+            if rows:
+                yield apply_rules(rows, state.reading.rules)
+
+
+def _batches(records: ExportPlan, *, with_records: bool) -> Iterator[TableRows]:
+    """Begins to read at the first `next`, so that its errors and waits are reported like the later ones."""
+    yield from records.batches(with_records=with_records)
+
+
+def _changed_columns(before: State, after: State) -> list[str]:
+    """Describes the fields that are new or have another type."""
+    old = before.columns.types()
+    return [f"{'.'.join(path)} {type}" for path, type in after.columns.types().items() if old.get(path) != type]
+
+
+def _dropped_fields(before: State, after: State) -> list[str]:
+    """Returns the rules that remove stored fields."""
+    rules = sorted(after.reading.rules.dropped)
+    return [rule for rule in rules if any(covers(rule, path) for path in field_paths(before.fields))]
+
+
+def _outdated_files(table: Table, before: State, after: State, changed: list[str]) -> list[DataFile]:
+    """Returns the files that a commit of `after` must write again."""
+    has_other_types = table.retyped(after) if table.has_schema else changed
+    has_new_values = Migration(before.schema.inference, after.schema.inference).affects(after.fields)
+    has_dropped_fields = before.reading.has_had_rows and _dropped_fields(before, after)
+    return table.files() if has_other_types or has_new_values or has_dropped_fields else []
