@@ -155,3 +155,19 @@ def test_the_command(directory: Lake) -> None:
     done = command(*erase)
     assert done.stdout.strip() == b"erased 1 row in 1 file"
     assert b"can bring such rows back" in done.stderr
+
+
+def test_a_merge_that_began_earlier_leaves_no_copy(local: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    local.send([ANN, BOB, BOB])
+    local.export(commit_records=1)
+    finish = Commit.finish
+
+    def erase_and_finish(commit: Commit) -> None:
+        monkeypatch.undo()
+        lake.erase(local.to, OF_ANN, purge=True)
+        finish(commit)
+
+    monkeypatch.setattr(Commit, "finish", erase_and_finish)
+    lake.merge(local.to)
+    assert local.column() == [1, 2]
+    assert EMAIL.encode() not in stored_bytes(local.to)

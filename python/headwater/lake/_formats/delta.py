@@ -426,6 +426,7 @@ class _DeltaTransaction(Transaction):
     def __init__(self, table: DeltaTable, state: State, *, deletes_replaced: bool) -> None:
         self._table = table
         self._deletes_replaced = deletes_replaced
+        self._uploads: set[str] = set()
         self._layout = table.layout(state)
         self._partition_columns = self._layout.new_partitioning or table.metadata.get("partitionColumns", [])
         self._has_folders = bool({*self._partition_columns} & {*state.folder_columns})
@@ -460,6 +461,11 @@ class _DeltaTransaction(Transaction):
         for path in unused:
             self._table.store.delete(path)
             self._table.store.delete_if_empty(dirname(path))
+
+    def discard(self) -> None:
+        table = self._table
+        table.refresh()
+        table.store.delete_all(self._uploads - set(map(table.path_in_store, table.entries())))
 
     def _is_set(self, name: str) -> bool:
         return str(self._table.metadata.get("configuration", {}).get(name)).lower() == "true"
@@ -501,6 +507,7 @@ class _DeltaTransaction(Transaction):
             added |= {"partitionValues": self._partition_values(file), "dataChange": changes_data}
             actions.append({"add": {**added, "modificationTime": now_ms}})
             self._table.store.upload(file.local, path)
+            self._uploads.add(path)
         for old in removals:
             entry = {"path": old.path, "size": old.size, "partitionValues": self._partition_values(old)}
             # Without this flag, readers ignore the size and the partition, which the change feed needs.

@@ -343,6 +343,7 @@ class _IcebergTransaction(Transaction):
         self._deletes_replaced = deletes_replaced
         # The number of rows after the last snapshot.
         self._rows = 0
+        self._uploads: set[str] = set()
         self._layout = table.layout(state)
 
         # A retyped column gets a new id. Readers then fail if an earlier partitioning has the old one as its source.
@@ -378,6 +379,13 @@ class _IcebergTransaction(Transaction):
     def remove(self, state: State, files: Sequence[DataFile]) -> None:
         with self._committing(state):
             self._snapshot(Operation.DELETE, state, [], files)
+
+    def discard(self) -> None:
+        table = self._table
+        table.refresh()
+        with table.errors("delete files of"):
+            for path in self._uploads - {file.path for file in table.entries()}:
+                self._loaded.io.delete(path)
 
     @contextmanager
     def _committing(self, state: State) -> Iterator[None]:
@@ -449,6 +457,7 @@ class _IcebergTransaction(Transaction):
         transaction = self._transaction
         metadata = self._transaction.table_metadata
         entries = [self._uploaded(file, state, metadata) for file in added]
+        self._uploads.update(entry.file_path for entry in entries)
         self._rows += sum(file.rows for file in added) - sum(file.rows for file in removed)
         has_new_ids = bool(self._layout.retyped and self._table.state and self._table.state.reading.has_had_rows)
         retypings = self._table.retypings + 1 if has_new_ids else self._table.retypings

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import date, datetime, time
 from functools import cached_property
@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from headwater._headwater import RowGroups, TableFile, TableRows
-from headwater.errors import MisuseError, StorageError
+from headwater.errors import HeadwaterError, MisuseError, StorageError
 from headwater.lake._errors import ConflictError
 from headwater.lake._state.partitioning import Folder, FolderValue
 from headwater.lake._state.state import Flaw, State
@@ -125,7 +125,12 @@ class Commit:
             folders = {file.folder for file in staying} | {file.folder for file in self.files}
             if folders and not show_their_types(self._state, folders):
                 self._finish(Place(example_folder(self._state)))
-        self._transaction.commit(self.state_to_store(), self.files, self.removed)
+        try:
+            self._transaction.commit(self.state_to_store(), self.files, self.removed)
+        except ConflictError:
+            with suppress(HeadwaterError, OSError):
+                self._transaction.discard()
+            raise
 
     def state_to_store(self) -> State:
         """Returns the state with the flaws of the new rows."""

@@ -130,6 +130,13 @@ class Transaction(ABC):
         """Like `commit`, but only takes files from the list, and does not delete them."""
         self.commit(state, [], files)
 
+    def discard(self) -> None:
+        """Deletes the files of a rejected commit, which may have rows that the other writer has erased.
+
+        A repeated request can be rejected by its own first attempt, so the files that the table now lists stay.
+        """
+        return
+
 
 class TableSchema:
     """What the loaded metadata of a table says about its columns. The defaults suit a Parquet directory."""
