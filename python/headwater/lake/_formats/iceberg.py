@@ -16,7 +16,7 @@ from __future__ import annotations
 import shutil
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import replace
 from itertools import chain
 from pathlib import Path
@@ -111,6 +111,23 @@ class IcebergTable(SharedTable):
         vended = self._table.io.properties if self._table else {}
         return catalog_errors(f"{action} the table `{self.name}`", self.catalog.properties, vended, denied=denied)
 
+    @contextmanager
+    def unless_changed(self) -> Iterator[None]:
+        """Turns a lasting error into a `ConflictError` if another writer has committed since the last `refresh`.
+
+        That writer may have deleted the manifests of the loaded version. And some catalogs call a commit invalid if
+        another one, such as that of a branch, has taken its number.
+        """
+        assert self._table is not None
+        loaded_ms = self._table.metadata.last_updated_ms
+        try:
+            yield
+        except StorageError as error:
+            newest = None if error.retriable else self.load()
+            if newest and newest.metadata.last_updated_ms != loaded_ms:
+                raise ConflictError from None
+            raise
+
     def load(self) -> PyIcebergTable | None:
         catalog = self.catalog
         self._loaded_at = time.monotonic()
@@ -201,7 +218,7 @@ class IcebergTable(SharedTable):
         if not (self.state and table and snapshot):
             return []
         io = self.io()
-        with self.errors():
+        with self.unless_changed(), self.errors():
             found = []
             for each_manifest in snapshot.manifests(io):
                 found += [entry.data_file for entry in each_manifest.fetch_manifest_entry(io)]
@@ -395,7 +412,8 @@ class _IcebergTransaction(Transaction):
             self._catalog.store.claim(self._table.format)
         # This renews the credentials if they are old.
         self._table.io()
-        with self._table.errors("write the files of", "ask for the right to write to its location"):
+        denied = "ask for the right to write to its location"
+        with self._table.unless_changed(), self._table.errors("write the files of", denied):
             self._rows = count_rows(table)
             yield
             transaction.set_properties({STATE_PROPERTY: state.to_text()})
@@ -417,17 +435,10 @@ class _IcebergTransaction(Transaction):
         hint = "ask for the right to change the table's snapshots and properties"
         if any(isinstance(each, update.SetCurrentSchemaUpdate) for each in updates):
             hint += " and its columns, or choose the columns that it has with `columns`"
-        try:
-            with self._table.errors("commit to", hint):
-                table._do_commit(updates, (*requirements, update.AssertTableUUID(uuid=table.metadata.table_uuid)))
-        except StorageError as error:
-            if error.retriable or isinstance(self._catalog, DirectoryCatalog):
-                raise
-            # Some catalogs call a commit invalid if another one, such as that of a branch, has taken its number.
-            newest = self._table.load()
-            if newest and newest.metadata.last_updated_ms != table.metadata.last_updated_ms:
-                raise ConflictError from None
-            raise
+        # A directory reports each conflict itself, and may fail after its commit has succeeded.
+        explained = nullcontext() if isinstance(self._catalog, DirectoryCatalog) else self._table.unless_changed()
+        with explained, self._table.errors("commit to", hint):
+            table._do_commit(updates, (*requirements, update.AssertTableUUID(uuid=table.metadata.table_uuid)))
 
     def remove_snapshots(self, ids: list[int]) -> None:
         # Require an unchanged head, because someone could be rolling the table back to one of them.
