@@ -121,7 +121,7 @@ class FetchProxy(Tunnel):
 
 
 class LossyProxy(Tunnel):
-    """Closes the connection in place of one response, as a node does that stops. The broker must advertise `address`."""
+    """Closes the connection in place of one response, like a node that stops. The broker must advertise `address`."""
 
     def __init__(self) -> None:
         super().__init__()

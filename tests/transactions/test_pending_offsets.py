@@ -73,7 +73,7 @@ def test_the_lag_counts_from_the_last_commit(server):
 def test_a_consumer_waits_for_the_transaction(server):
     with (
         headwater.Consumer(server.bootstrap, group="billing", enable_auto_commit=False) as consumer,
-        pytest.raises(headwater.errors.HeadwaterError, match="UNSTABLE_OFFSET_COMMIT|took longer"),
+        pytest.raises(headwater.errors.HeadwaterError, match=r"UNSTABLE_OFFSET_COMMIT|took longer"),
     ):
         consumer.committed([PARTITION], timeout=0.5)
 
