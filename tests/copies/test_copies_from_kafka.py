@@ -254,3 +254,30 @@ def test_random_kills_of_copiers_and_nodes_leave_an_exact_copy(kafka: str, tmp_p
             assert ours == theirs != {}
         cluster.until_in_sync()
         cluster.stop_and_compare()
+
+
+def test_a_range_is_sent_to_kafka_and_back(kafka: str, target: str) -> None:
+    def rows(topic, cluster):
+        columns = ["partition", "key", "value", "headers", "timestamp"]
+        return headwater.scan(topic, cluster, value_format="bytes", columns=columns).to_arrow()
+
+    def interrupt(_):
+        raise InterruptedError
+
+    with Admin(target) as admin, headwater.Producer(target) as producer:
+        admin.create_topic("day", partitions=3)
+        for n in range(20_000):
+            value = bytes(300) if n % 9 else None
+            producer.produce("day", value, key=n, headers=[("n", b"1")], partition=n % 3, timestamp=10**12 + n)
+    with pytest.raises(headwater.errors.MisuseError, match="would delete records from 2001"):
+        headwater.copy("day", kafka, "day", source=target)
+    with Admin(kafka) as admin:
+        admin.alter_topic_config("day", {"retention.ms": -1})
+        until(lambda: admin.describe_topic_config("day")["retention.ms"].value == "-1")
+    with pytest.raises(InterruptedError):
+        headwater.copy("day", kafka, "day", source=target, progress=interrupt)
+    result = headwater.copy("day", kafka, "day", source=target)
+    assert 0 < result.earlier_records == 20_000 - result.records
+    until(lambda: rows("day", kafka) == rows("day", target))
+    assert headwater.copy("day", target, "back", source=kafka).records == 20_000
+    assert rows("back", target) == rows("day", target)

@@ -142,9 +142,10 @@ def test_ctrl_c_completes_the_open_transaction(broker, small_steps, monkeypatch)
     topic = fill(broker)
     to = new_name()
     store = writer.checkpoints.store
-    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+    with monkeypatch.context() as patch:
         patch.setattr(writer.checkpoints, "store", lambda *args: (signal.raise_signal(signal.SIGINT), store(*args)))
-        headwater.copy(topic, broker, to)
+        with pytest.raises(KeyboardInterrupt):
+            headwater.copy(topic, broker, to)
     assert headwater.copy(topic, broker, to).earlier_records == 10
     assert records(to, broker, isolation_level="read_uncommitted") == records(topic, broker)
 

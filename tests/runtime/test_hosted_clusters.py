@@ -156,6 +156,14 @@ def test_a_pipeline_starts(service, broker, topic, tmp_path):
     assert values(broker, topic) == [b'{"n":1}']
 
 
+def test_a_copy_starts(service, broker, topic):
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, "value")
+    with headwater.Broker(config=QUICK_GROUPS) as hosted:
+        headwater.copy(topic, hosted, topic, source=broker)
+        assert values(hosted, topic) == [b"value"]
+
+
 def test_an_export_sends_dead_letters(service, broker, topic, tmp_path):
     with headwater.Producer(broker) as producer:
         producer.produce_many(topic, ['{"n":1}', '{"n":"x"}'], partition=0)
@@ -225,6 +233,14 @@ def test_a_job_stops_on_the_standard_tier_of_event_hubs(namespace):
     job, _ = counting_job(broker, "orders", **target)
     with pytest.raises(HeadwaterError, match="only supported in Premium or Dedicated"):
         job.catch_up()
+
+
+@event_hubs_only
+def test_a_copy_to_event_hubs_sends_small_requests(namespace):
+    broker, _, target = namespace
+    with headwater.Producer(broker) as producer:
+        producer.produce_many("large", [bytes(200_000)] * 20)
+    assert headwater.copy("large", to="again", **target).records == 20
 
 
 @event_hubs_only

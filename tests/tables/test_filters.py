@@ -62,7 +62,7 @@ def test_a_raw_scan_selects_records(target, mixed, options, expected):
 def test_a_pickled_scan_and_a_query_keep_the_filter(broker, mixed):
     scan = headwater.scan(mixed, broker.bootstrap_servers, filter="kind = click")
     assert pickle.loads(pickle.dumps(scan)).to_arrow()["page"].to_pylist() == ["/ann"]
-    assert headwater.sql(f'SELECT count(*) FROM "{mixed}"', broker, filter="kind = order").fetchall() == [(2,)]
+    assert headwater.sql("SELECT page FROM clicks", broker, tables={"clicks": scan}).fetchall() == [("/ann",)]
 
 
 def test_a_filter_reads_avro_on_all_threads(broker, topic):

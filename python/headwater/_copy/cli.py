@@ -10,6 +10,7 @@ from typing import Any
 
 from headwater._copy.run import copy
 from headwater._process.commands import cluster_to_read
+from headwater.errors import BrokerError
 
 
 def main(
@@ -28,7 +29,12 @@ def main(
     # Kafka's default of one minute is too long at a terminal.
     config = {"default.api.timeout.ms": 15_000} | config
     origin = cluster_to_read(source or "", data, backup, at, options) or None
-    result = copy(source=origin, config=config, progress=not quiet, **options)
+    try:
+        result = copy(source=origin, config=config, progress=not quiet, **options)
+    except BrokerError as error:
+        if error.code == "UNKNOWN_TOPIC_OR_PARTITION":
+            raise error.reworded(hint="`headwater topic list` shows the topics") from None
+        raise
     if json:
         print(dumps({"topic": options["topic"], "to": options["to"], **asdict(result)}, indent=2))
     elif not quiet:

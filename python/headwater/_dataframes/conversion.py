@@ -23,7 +23,7 @@ def to_send(data: Any) -> tuple[Any, bool]:
         data = data.collect()
     if _is(data, "polars", "DataFrame"):
         return _without_sliced_structs(_without_objects(data)), True
-    return data, _is(data, "pyarrow", "Table") or _is(data, "headwater", "ArrowBatch")
+    return data, _is(data, "pyarrow", "Table") or _is(data, "headwater._headwater", "ArrowBatch")
 
 
 def _is(data: object, module: str, name: str) -> bool:
