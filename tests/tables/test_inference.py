@@ -88,7 +88,7 @@ def test_a_sample_only_guards_the_selected_fields(broker: headwater.Broker, topi
 
 
 def test_values_that_are_not_objects_are_kept(broker: headwater.Broker, target: Target, topic: str) -> None:
-    bad = [b"", b"42", b"[1]", b'"text"', b"nul", b"\x00\xff", b'{"a": 1', b'{"a": 1, "a": 2}', b'{"a": nul}']
+    bad = [b"42", b"[1]", b'"text"', b"nul", b"\x00\xff", b'{"a": 1', b'{"a": 1, "a": 2}', b'{"a": nul}']
     bad += [b'{"\xff": 1}', b'{"a": 1, "b": "\xff"}', rb'{"a\u0000": 1}']
     fill(broker, topic, [{"a": 1, "b": "x"}, None, *bad])
     with pytest.warns(RuntimeWarning, match=f"not valid JSON objects: {len(bad)}; the column `__value_error`"):

@@ -200,7 +200,7 @@ pub fn first_record_type(
     read_cache: &mut ReadCache,
 ) -> Result<Option<String>, ScanError> {
     let extent = plan.extent_in(source)?;
-    let mut reader = Reader::skimming(decoding, Part::Value);
+    let mut reader = Reader::skimming(decoding, Part::Value).of_topic(&extent.topic);
     let limits = BatchLimits { rows: TYPE_SEARCH_VALUES, ..plan.limits };
     let plan = ScanPlan { limits, projection: value_columns(), ..plan.clone() };
     let mut found = None;

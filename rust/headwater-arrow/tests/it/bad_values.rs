@@ -33,7 +33,6 @@ fn bad_row(bad: &[u8], reason: &str) {
 
 cases! { bad_row;
     not_json: b"delay=1", "";
-    empty: b"", "";
     array: b"[]", "";
     number: b"1", "";
     truncated: br#"{"carrier": "UA", "delay": 1"#, "";

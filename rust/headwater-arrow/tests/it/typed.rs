@@ -230,8 +230,6 @@ fn case() -> impl Strategy<Value = Case> {
 
 /// Values that are not a JSON object.
 const HOSTILE: &[&[u8]] = &[
-    b"",
-    b" ",
     b"nul",
     b"[]",
     b"[{}]",

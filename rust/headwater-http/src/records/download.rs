@@ -232,7 +232,7 @@ fn open(call: &Call, topic: &str, isolation_level: IsolationLevel, plan: &ScanPl
 /// Lets a sample of the values decide what the options leave open, as a scan in Python does.
 fn recognized(table: TableOptions, plan: &ScanPlan, source: &mut Source) -> Result<TableOptions, ScanError> {
     let Some(choices) = table.open_choices() else { return Ok(table) };
-    let mut recognizer = Recognizer::new(&table.decoding, choices);
+    let mut recognizer = Recognizer::new(&table.decoding, choices).of_topic(&source.topic().name);
     sample_topic(&mut recognizer, plan, &mut **source, &mut ReadCache::default())?;
     let ambiguous = |ambiguity| ScanError::Ambiguous { topic: source.topic().name.clone(), ambiguity };
     Ok(table.recognized(&recognizer.finish().map_err(ambiguous)?))
@@ -271,7 +271,7 @@ impl From<ScanError> for Error {
                 .hint("correct `value_schema`, set it to `infer`, or add `bad_rows=column`"),
             ScanError::Decode(DecodeError::Registry(_)) => Self::unprocessable(error)
                 .hint("check that you may read the schemas, or download the values as bytes"),
-            ScanError::Decode(DecodeError::TooManyFields) => Self::invalid(error),
+            ScanError::Decode(DecodeError::TooManyFields | DecodeError::Ambiguous(_)) => Self::invalid(error),
             ScanError::Decode(DecodeError::TooLarge(error)) => ClientError::from(error).into(),
             ScanError::Decode(_) => Self::kafka(ErrorCode::CorruptMessage, error),
             ScanError::UnknownPartitions { .. } => {
