@@ -1,1 +1,1 @@
-"""What jobs, pipelines and exporters share: clients, a thread that retries and stops, and progress."""
+"""What jobs, pipelines and exporters share: clients, and a thread that retries and stops."""
