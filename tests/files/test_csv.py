@@ -196,7 +196,7 @@ def test_a_damaged_file_stops(read, text, problem):
 
 
 def test_the_header_can_be_given(read):
-    with pytest.raises(MisuseError, match="(?s)looks like data.*`columns`.*`header_line`"):
+    with pytest.raises(MisuseError, match=r"(?s)looks like data.*`columns`.*`header_line`"):
         read("5.1,setosa\n4.9,setosa\n")
     assert read("5.1,setosa\n", name="iris.data", columns=["x", "kind"]) == ['{"x":5.1,"kind":"setosa"}']
     assert read("made,today\n\nand,so\n\nx,5\n1,2\n", header_line=5) == ['{"x":1,"5":2}']

@@ -14,8 +14,8 @@ import pyarrow.parquet as pq
 import pytest
 from headwater._files import reader
 from headwater.errors import MisuseError
-from support import server
 from headwater.testing import fresh_topic
+from support import server
 
 ROWS = [{"name": "Köln", "at": "2012-01-02T10:00:00Z", "n": 1}, {"name": None, "at": "2012-01-03T00:00:00Z", "n": 2}]
 TIMESTAMPS = [1325498400000, 1325548800000]
@@ -102,7 +102,7 @@ def test_text_stays_text(send, write):
     text = "  one, two\r\n\n[3\nKöln"
     expected = [b"  one, two", b"[3", "Köln".encode()]
     assert [record.value for record in send(write("app.log.1.gz", gzip.compress(text.encode())))] == expected
-    with pytest.raises(MisuseError, match="(?s)row 3: the text is not UTF-8.*`encoding="):
+    with pytest.raises(MisuseError, match=r"(?s)row 3: the text is not UTF-8.*`encoding="):
         send(write("a.txt", text.encode("cp1252")))
     assert [record.value for record in send("a.txt", encoding="cp1252")] == expected
 
@@ -145,7 +145,7 @@ def test_keys_and_timestamps(send, write):
     write("a.json", json.dumps([{"user": {"id": 7}, "at": at} for at in times]))
     sent = send("a.json", key="user.id", timestamp="at")
     assert [(record.key, record.timestamp) for record in sent] == [(b"7", TIMESTAMPS[0])] * len(times)
-    with pytest.raises(MisuseError, match="(?s)row 1: there is no field `id`.*the row has `user`, `at`"):
+    with pytest.raises(MisuseError, match=r"(?s)row 1: there is no field `id`.*the row has `user`, `at`"):
         send("a.json", key="id")
     for at, problem in {"1969-12-31": "before 1970", 2012: "not a time", "1/2/2012": "`date_order="}.items():
         with pytest.raises(MisuseError, match=problem):
@@ -175,7 +175,7 @@ def test_patterns_and_lists(send, write):
     ],
     ids=range(8),
 )
-def test_a_file_that_cannot_be_read(send, write, records, name, content, problem):
+def test_a_file_that_cannot_be_read(send, write, records, *, name, content, problem):
     with pytest.raises(MisuseError, match=problem) as raised:
         send(write(name, content))
     assert raised.value.message.startswith(f"`{name}`")

@@ -79,7 +79,7 @@ class FileMessages(Sequence[Message]):
             return [self[each] for each in at]
         value, key, timestamp = self.records.record(at)
         problem = self.problems.get(at)
-        error = problem and f"`{self.header[1]}`, row {self.records.row(at)}: {problem.message}"
+        error = f"`{self.header[1]}`, row {self.records.row(at)}: {problem.message}" if problem else None
         return Message(self.topic, value, key, [self.header], timestamp, error)
 
 
