@@ -375,6 +375,27 @@ def test_a_range_that_a_lake_has_lost_is_refused(broker, tmp_path):
     assert result.records == count(topic, broker, start="2024-01-02")
 
 
+def test_a_lake_with_a_filter_lacks_records(broker, tmp_path):
+    topic = fill(broker)
+    headwater.export(topic, broker, tmp_path, filter="n < 5", original_values=True, progress=False)
+    with pytest.raises(DataLossError, match="only has the records that match `n < 5`"):
+        headwater.copy(topic, broker, new_name(), lake=tmp_path)
+    with pytest.warns(DataLossWarning):
+        assert headwater.copy(topic, broker, new_name(), lake=tmp_path, on_data_loss="warn").records == 5
+
+
+def test_a_lake_with_decoded_keys_returns_their_bytes_but_no_rows_from_before_the_option(broker, topic, tmp_path):
+    to = new_name()
+    for original_values in (False, True):
+        with headwater.Producer(broker) as producer:
+            producer.produce(topic, '{"n":  1}', key='{ "id": 1 }', partition=0)
+        headwater.export(topic, broker, tmp_path, key_format="json", original_values=original_values, progress=False)
+    with pytest.raises(MisuseError, match="rows in this range without their original values"):
+        headwater.copy(topic, broker, to, lake=tmp_path)
+    headwater.copy(topic, broker, to, lake=tmp_path, start={0: 1})
+    assert records(to, broker) == records(topic, broker, start={0: 1})
+
+
 def test_the_command_names_its_own_options(broker, other):
     topic = fill(broker)
     to = create(other, 2)

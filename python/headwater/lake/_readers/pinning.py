@@ -114,6 +114,8 @@ class _Pinning:
             plans, whole = self._read_topic(state, ends)
             if not self._for_copy:
                 self._check_values(state, whole, plans)
+        if self._for_copy and whole.reading.rules:
+            raise MisuseError(f"the table `{table.name}` drops or hashes fields, so it has no original records")
         if self._for_copy and Flaw.REPEATED_OFFSETS in whole.flaws:
             raise MisuseError(
                 f"the topic of `{table.name}` was recreated or truncated, so its offsets do not order the records",
@@ -260,6 +262,8 @@ class _Pinning:
     def _report_left_out(self, state: State, files: list[DataFile]) -> None:
         """Reports if the scan asks for records that the exports have left out, because it leaves them out too."""
         name = self._table.name
+        if self._for_copy and state.reading.filter:
+            self._lacks(f"the table `{name}` only has the records that match `{state.reading.filter}`")
         since, until = state.reading.times
         if since is not None and _has_all_offsets(state, files):
             # No late record was left out, so the head has all earlier ones.
