@@ -114,7 +114,7 @@ def needed_protocol(old: Action, metadata: Action) -> Action:
 def file_statistics(file: NewFile, schema: pa.Schema, metadata: Action) -> str:
     """Returns the bounds of the columns that the table names, which its owner can change."""
     names = {name.strip(" `") for name in metadata["configuration"].get(STATISTICS_PROPERTY, "").split(",")}
-    found = {field.name: rest for field, *rest in bounds(file, schema) if field.name in names}
+    found: dict[str, list[Any]] = {field.name: rest for field, *rest in bounds(file, schema) if field.name in names}
     for field in schema:
         if field.name in names - found.keys() and not (pa.types.is_nested(field.type) or field.type == pa.binary()):
             with pq.ParquetFile(file.local) as local:
