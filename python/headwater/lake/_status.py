@@ -12,7 +12,7 @@ from headwater._clients.read_options import ReadOptions
 from headwater._clients.types import ClusterOrFiles, Offsets
 from headwater._headwater import pinned
 from headwater._process.extras import require
-from headwater.errors import BrokerError, HeadwaterError
+from headwater.errors import BrokerError, HeadwaterError, StorageError
 from headwater.lake._formats.detection import Location, open_table
 from headwater.lake._readers.lakes import Lake
 from headwater.lake._records.plans import Plans, ends_of, pin
@@ -155,7 +155,7 @@ def _with_topic(stored: TableStatus, state: State | None, plans: Plans) -> Table
     try:
         committed = plans.plan(replace(unread, isolation_level=reading.isolation_level), start)
         lag = sum(ends_of(committed).values()) - sum(pin(committed).values())
-    except BrokerError as error:
+    except (BrokerError, StorageError) as error:
         if error.code != "UNKNOWN_TOPIC_OR_PARTITION":
             raise
         return stored
