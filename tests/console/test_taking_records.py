@@ -113,6 +113,15 @@ def test_the_search_the_filter_and_the_range_apply(console, topic, write):
     assert sorted(taken(console)["n"]) == list(range(9, 15))
 
 
+def test_an_offset_before_deleted_records_gives_the_rest(console, admin, topic, write):
+    write(range(9))
+    admin.delete_records({(topic, 0): 2})
+    console.go(f"topics/{topic}?start=1")
+    expect(console.rows).to_have_count(5)
+    assert sorted(taken(console)["value"]) == list("45678")
+    assert sorted(pd.read_parquet(console.download({"Values": "One column, not decoded"}))["offset"]) == [1, 1, 2, 2, 2]
+
+
 def test_a_topic_with_json_and_text_gives_all_rows(console, topic, write):
     write(range(10), lambda n: json.dumps({"n": n}) if n < 6 else f"line {n}")
     console.go(f"topics/{topic}")
@@ -131,7 +140,7 @@ def test_a_topic_with_json_and_text_gives_all_rows(console, topic, write):
     ],
     ids=["long", "avro", "text"],
 )
-def test_csv_has_the_formats_of_the_screen(console, broker, topic, write, query, expected):
+def test_csv_has_the_formats_of_the_screen(console, broker, topic, write, *, query, expected):
     if "city" in expected:
         rest = Rest(broker.console().url)
         for part, name, kind in [("key", "id", "int"), ("value", "city", "string")]:

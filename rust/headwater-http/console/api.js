@@ -36,7 +36,8 @@ const SAVING_MS = 600_000;
 export class ApiError extends Error {
   constructor({ message, hint, status, code }) {
     // A position in the JSON that the console has sent means nothing to the user.
-    super(code === "INVALID_REQUEST" ? message.replace(/^invalid query: |(?<!JSON.*) at line 1 column \d+$/g, "") : message);
+    const plain = message.replace(/^invalid query: |(?<!JSON.*) at line 1 column \d+$/g, "");
+    super(code === "INVALID_REQUEST" ? plain : message);
     Object.assign(this, { hint: HINTS[code] ?? (FOR_PROGRAMS.test(hint) ? undefined : hint), status, code });
   }
 }

@@ -36,7 +36,7 @@ export const PartitionsField = (properties) => html`
 
 const OFFSET_PATTERN = String.raw`\s*(-?\d+|earliest|latest|(\{\}|\d+:\d+(,\s*\d+:\d+)*)(@\S+)?)\s*`;
 
-/** Asks for a local time if `kind` is `time`, and for an offset if it is `offset`. `isEnd` says that it is exclusive. */
+/** Asks for a local time if `kind` is `time`, and for an offset if it is `offset`. `isEnd` makes it exclusive. */
 export const PositionField = ({ kind, isEnd, ...properties }) => html`
   ${kind === "time" && html`
     <${Field} label=${isEnd ? "Before local time" : "Local time"} name="at" type="datetime-local" step="1" required

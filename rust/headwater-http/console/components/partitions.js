@@ -32,7 +32,8 @@ export function TopicHealth({ leaderless, below_min_isr, under_replicated, movin
 }
 
 /** Also covers the topics of the schema registry and of pipelines, which are ordinary ones to the broker. */
-export const isInternal = ({ name, internal }) => internal || /^_(schemas$|connect-|_(consumer_offsets|transaction_state|share_group_state)$)/.test(name);
+export const isInternal = ({ name, internal }) =>
+  internal || /^_(schemas$|connect-|_(consumer_offsets|transaction_state|share_group_state)$)/.test(name);
 
 /** Returns a function that gives the badge of a topic if it is compacted. A new `version` loads them again. */
 export function useCompactedBadge(version) {

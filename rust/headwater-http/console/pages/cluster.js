@@ -18,7 +18,8 @@ const AFFECTED_TOPICS_MAX = 10;
 /** Returns the reasons that are failures. A missing permission only leaves the check incomplete. */
 const failures = ({ reasons, missing_permission }) => (missing_permission ? reasons.slice(0, -1) : reasons);
 
-export const verdictOf = (health) => (health.missing_permission && !failures(health).length ? "unknown" : health.verdict);
+export const verdictOf = (health) =>
+  (health.missing_permission && !failures(health).length ? "unknown" : health.verdict);
 
 /** Names the user's topics first, because the server's reasons also count the internal ones. */
 function Reasons({ health }) {
@@ -36,7 +37,7 @@ function Reasons({ health }) {
       <//>`}
     ${health.missing_permission && html`
       <${Notice} tone="info">
-        <p>You see a part of the cluster. A complete check needs the permission <code>${health.missing_permission}</code>.</p>
+        <p>A complete check needs the permission <code>${health.missing_permission}</code>.</p>
       <//>`}`;
 }
 

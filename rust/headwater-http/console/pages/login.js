@@ -47,10 +47,12 @@ export function LogOut({ children }) {
   const failure = (close) => html`
     <${Form} submit="Try again" onSubmit=${logOut} onCancel=${close}>
       <p>The server has not ended your session, so it is still valid: ${error.message}.</p>
-      <p>If you close this tab, the browser forgets it. It expires 12 hours after the login.</p>
+      <p>If you close this tab, the browser forgets it.</p>
     <//>`;
   const button = token.get() && html`
-    <button title="Log out" aria-label="Log out" onClick=${() => logOut().catch(setError)}><${Icon} name="leave" /></button>`;
+    <button title="Log out" aria-label="Log out" onClick=${() => logOut().catch(setError)}>
+      <${Icon} name="leave" />
+    </button>`;
   return html`
     ${children(button)}
     ${error && html`<${Dialog} title="You are still logged in" onClose=${() => setError(null)}>${failure}<//>`}`;

@@ -20,9 +20,9 @@ import { GroupList } from "./groups.js";
 // What depends on the topics that programs keep for themselves.
 const LOSSES = [
   [/^_schemas$/, `This topic is the schema registry. Every schema is lost with it, and records in Avro, Protobuf or JSON
-    Schema can no longer be decoded. New schemas get their ids, so old records may then be read with the wrong one.`],
-  [/^_connect-.+\.position$/, `This topic has the position of a pipeline. Without it, the pipeline no longer knows what it
-    has copied, and repeats or skips data.`],
+    Schema can no longer be decoded. If new schemas get the same ids, old records are read with the wrong one.`],
+  [/^_connect-.+\.position$/, `This topic has the position of a pipeline. Without it, the pipeline no longer knows what
+    it has copied, and repeats or skips data.`],
   [/^_connect-.+\.status$/, `This topic has the owner and the reports of a pipeline. Its state and its errors are lost,
     and it disappears from the page Connect.`],
   [/-(changelog|definition|task-assignment|repartition(-\d+)?)$/, `The name is that of a stream job's own topic. The job
@@ -32,7 +32,7 @@ const LOSSES = [
 
 function Loss({ name }) {
   const [, text] = LOSSES.find(([pattern]) => pattern.test(name)) ?? [];
-  return text && html`<${Notice} tone="warn" title="more than records is lost"><p>${text}</p><//>`;
+  return text && html`<${Notice} tone="warn" title="other data depends on this topic"><p>${text}</p><//>`;
 }
 
 function AddPartitions({ name, count }) {

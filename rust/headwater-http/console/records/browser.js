@@ -126,7 +126,8 @@ export function RecordBrowser({ topic, topicId }) {
     forgetFollower(topic);
     repeat();
   }
-  const code = async (session, signal) => readingCode(session, topic, await tableOptions(topic, shown.current(), signal));
+  const code = async (session, signal) =>
+    readingCode(session, topic, await tableOptions(topic, shown.current(), signal));
   return html`
     <${Card}>
       <${Filters} query=${query} onRepeat=${repeat} onNewTail=${() => forgetFollower(topic)} />

@@ -8,12 +8,12 @@ import { bytes, localTime } from "../format.js";
 import { useTask } from "../resource.js";
 import { emit, html, useRef, useState } from "../view.js";
 import { content } from "./bytes.js";
-import { tableOptions } from "./table.js";
+import { scanSelection, tableOptions } from "./table.js";
 
 const FORMATS = { parquet: "Parquet", csv: "CSV", jsonl: "JSON Lines", arrow: "Arrow stream" };
 const VALUES = { decoded: "A column per field", bytes: "One column, not decoded" };
 const ENCODINGS = { utf8: "Text", base64: "Base64, for binary data" };
-const EXACT_TEXT = { false: "Begin with an apostrophe, for spreadsheets", true: "Exact text" };
+const EXACT_TEXT = { false: "Escape for spreadsheets", true: "Exact text" };
 const PLACES = { key: "keys", value: "values", headers: "headers" };
 
 /** Returns whether the file would have bytes of this record that are not text. */
@@ -25,13 +25,13 @@ const place = (position) =>
   (/^\d{4}-.*Z$/.test(position) ? localTime(Date.parse(position)).slice(0, 19) : position.replace(/(?<=.)@.*/, ""));
 
 function Summary({ selection: { partitions, start, end, search, search_in, filter }, isTail }) {
-  const range = `from ${!start || start === "earliest" ? "the beginning" : place(start)}
-    to ${end ? `before ${place(end)}` : "the current end"}`.replace(/\s+/g, " ");
+  const from = !start || start === "earliest" ? "the beginning" : place(start);
+  const range = `${partitions ? `partitions ${partitions}` : "all partitions"}, from ${from}`;
   return html`
     <p>
       ${isTail
         ? "The file has all records that the tail has received"
-        : `The file has the records of all pages: ${partitions ? `partitions ${partitions}` : "all partitions"}, ${range}`}
+        : `The file has the records of all pages: ${range} to ${end ? `before ${place(end)}` : "the current end"}`}
       ${search && html`, whose ${PLACES[search_in] ?? "keys, values or headers"} contain <code>${search}</code>`}
       ${filter && html`, where <code>${filter}</code>`}.
     </p>`;
@@ -53,8 +53,10 @@ function DownloadForm({ topic, shown, close }) {
     const name = `${topic}.${format}`;
     setState({ received: 0 });
     try {
-      const { order, ...options } = values === "decoded" ? await tableOptions(topic, view, signal) : view.selection;
-      options.value_format = values === "decoded" ? (options.value_format ?? "auto") : "bytes";
+      const options = values === "decoded"
+        ? await tableOptions(topic, view, signal)
+        : { ...(await scanSelection(topic, view.selection, signal)), value_format: "bytes" };
+      options.value_format ??= "auto";
       const onProgress = (received) => setState({ received });
       const url = path("topics", topic, `records.${format}`);
       const warnings = await download(name, url, { ...options, encoding, exact_text }, { signal, onProgress });
@@ -83,7 +85,7 @@ function DownloadForm({ topic, shown, close }) {
           ${format === "csv" && html`<${Select} label="Formulas" name="exact_text" options=${EXACT_TEXT} />`}
         </div>`}
       ${received >= 0 && html`
-        <p class="muted">${received ? `${bytes(received)} received` : "Reading the records"}. Keep this dialog open.</p>`}
+        <p class="muted">${received ? `${bytes(received)} received` : "Reading"}. Keep this dialog open.</p>`}
       ${warnings?.length > 0 && html`
         <${Notice} tone="warn" title="The file was saved, with warnings">
           ${warnings.map((text) => html`<p>${sentence(text)}</p>`)}

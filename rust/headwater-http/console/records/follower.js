@@ -1,4 +1,4 @@
-// The state of a live tail: the offsets that it has covered, and its newest records. It outlives the page that shows it.
+// The state of a live tail: the offsets that it has covered, and its newest records. It outlives its page.
 //
 // `EventSource` cannot send the token in a header, so this module reads the server-sent events itself.
 

@@ -1,15 +1,31 @@
 // The options that make a table of the records on the screen. A download and "Copy as Python" both use them.
 
-import { path, request } from "../api.js";
+import { call, path, request } from "../api.js";
 import { queryString } from "../router.js";
 
 // What keeps every record as a row, by the code of the error with which a scan would stop.
 const CHOICES = { AMBIGUOUS_FORMAT: { bad_rows: "column" }, AMBIGUOUS_ENVELOPE: { envelope: "none" } };
 
-/** `selection` has the parameters of the page or tail, and `records` are those that it shows. */
-export async function tableOptions(topic, { selection: { order, ...selection }, records }, signal) {
+/** Returns the selection of a page or tail as a scan takes it. */
+export async function scanSelection(topic, { order, ...selection }, signal) {
+  // A page limits one offset for all partitions to what each of them has. A scan would stop at deleted records.
+  const names = ["start", "end"].filter((name) => /^\d+$/.test(selection[name]));
+  if (!names.length) return selection;
+  const { partitions } = await call("GET", path("topics", topic), undefined, { signal }).catch(() => ({}));
+  for (const name of names) {
+    const offset = Number(selection[name]);
+    if (!partitions?.some(({ start_offset }) => start_offset > offset)) continue;
+    const limited = ({ start_offset, end_offset }) => Math.min(Math.max(offset, start_offset), end_offset ?? offset);
+    selection[name] = partitions.map((one) => `${one.partition}:${limited(one)}`).join();
+  }
+  return selection;
+}
+
+/** `view` has the `selection` of the page or tail, and the `records` that it shows. */
+export async function tableOptions(topic, view, signal) {
+  const selection = await scanSelection(topic, view.selection, signal);
   // A scan decodes keys only on request.
-  const hasDecodedKeys = records.some(({ decoded }) => decoded?.key);
+  const hasDecodedKeys = view.records.some(({ decoded }) => decoded?.key);
   const options = { ...selection, key_format: selection.key_format ?? (hasDecodedKeys ? "auto" : undefined) };
   // The server samples the values before it answers. Without a search and with one column, that takes no time.
   const probe = { search: null, filter: null, columns: "__offset", value_format: options.value_format ?? "auto" };

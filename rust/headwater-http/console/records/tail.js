@@ -13,7 +13,7 @@ const DRAW_SECONDS = 0.3;
 
 function NoRecords({ state }) {
   if (state === "failed") return null;
-  if (state === "paused") return html`<${Empty} title="Paused">Resume shows the records that were written meanwhile.<//>`;
+  if (state === "paused") return html`<${Empty} title="Paused">Resume shows what was written meanwhile.<//>`;
   return html`<${Empty} title="Waiting for records">New records appear here as they are written.<//>`;
 }
 
@@ -45,7 +45,9 @@ export function Tail({ topic, selection, asColumns, shown, onRestart }) {
         ${hasMore && `, the last ${records.length} shown`}
       </span>
       ${hasMore && html`<a href=${linkWith(follower.range(selection))}>Show all</a>`}
-      <button class="end" disabled=${!beganAt} onClick=${() => setPaused(!paused)}>${paused ? "Resume" : "Pause"}</button>
+      <button class="end" disabled=${!beganAt} onClick=${() => setPaused(!paused)}>
+        ${paused ? "Resume" : "Pause"}
+      </button>
     </div>
     <${Failure} error=${status.error}>
       ${state === "failed" && html`
