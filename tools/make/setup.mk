@@ -2,9 +2,10 @@
 
 # Downloads run beside the compiler, but tests never do: it would slow down servers that have real timeouts. The wheel
 # comes last, because two processes must not install packages at the same time.
-.PHONY: test-setup external-setup external-programs platform-setup container-setup build-rust-tests
+.PHONY: test-setup external-setup external-programs platform-setup container-setup
+.PHONY: build-quick-rust-tests build-rust-tests
 test-setup: | $(PY)
-	@$(MAKE) $(TOGETHER) build-rust-tests .venv/tools.stamp
+	@$(MAKE) $(TOGETHER) build-quick-rust-tests .venv/tools.stamp
 	@$(MAKE) --silent .venv/dev.stamp
 external-setup: | $(PY)
 	@tools/scripts/need java mvn go npm micromamba
@@ -17,8 +18,10 @@ platform-setup: .venv/tools.stamp .venv/release-tools.stamp .venv/dev.stamp .cac
 	@tools/scripts/quietly rustup target add aarch64-apple-darwin aarch64-unknown-linux-gnu
 container-setup: .cache/kubernetes.stamp .cache/testcontainers.stamp .venv/containers.stamp
 	@tools/scripts/need-packages podman crun mmdebstrap ip iptables curl openssl
+build-quick-rust-tests: | $(PY)
+	@$(STEP) "build of the quick rust tests" tools/scripts/quietly cargo test $(RUST_TESTS) --no-run
 build-rust-tests: | $(PY)
-	@$(STEP) "build of the rust tests" tools/scripts/quietly cargo test $(RUST_TESTS) --no-run
+	@$(STEP) "build of the rust tests" tools/scripts/quietly cargo test $(RUST_TESTS) --tests $(LONG_PROGRAMS) --no-run
 
 .PHONY: tools kafka-jars spark-jars spark-versions go-clients s3-server store-emulators programs crates licenses
 tools: .venv/tools.stamp

@@ -22,6 +22,7 @@ test-python: .venv/tools.stamp .venv/dev.stamp
 	@$(SUITES) python
 # The two parts that `make test-all` adds to `make test`.
 test-long: test-setup
+	@$(MAKE) --silent build-rust-tests
 	@$(SUITES) $(LONG_SUITES)
 test-external: external-setup
 	@$(SUITES) $(EXTERNAL_SUITES)
@@ -41,8 +42,11 @@ test-suites: .venv/tools.stamp
 	@$(SUITES) $(NAMES)
 
 RUST_TESTS := --locked --workspace
+# Programs that only have long tests. They have `test = false`, so cargo builds them only if they are named.
+LONG_PROGRAMS := --test chaos --test long
 # Some tests wait for a server or for the disk, so one more runs at a time than the machine has cores.
-NEXTEST := cargo nextest run $(RUST_TESTS) --test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1))
+QUICK_NEXTEST := cargo nextest run $(RUST_TESTS) --test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1))
+NEXTEST := $(QUICK_NEXTEST) --tests $(LONG_PROGRAMS)
 # tools/scripts/suites reads the counts from this report; .config/nextest.toml names the same file.
 REPORT := --junitxml .cache/reports/default/junit.xml
 PYTEST := env PYTHONHASHSEED=0 $(PY) -m pytest $(REPORT)
@@ -50,17 +54,17 @@ PYTEST := env PYTHONHASHSEED=0 $(PY) -m pytest $(REPORT)
 WORKERS ?= 7
 MOST_TESTS := tests --ignore tests/containers --ignore tests/network --ignore tests/spark --dist loadfile \
 --ignore tests/platforms/test_aarch64.py --ignore tests/platforms/test_install.py --ignore tests/upgrade
-# Rust has no markers, so a test is long if it is in a module named `long`, at any depth.
-LONG_RUST_TESTS := test(/(^|::)long::/)
+# Rust has no markers, so a test is long if it is in one of those programs, or in a module named `long`.
+LONG_MODULES := test(/(^|::)long::/)
 SPARK_TESTS := tests/spark --timeout 300 --dist loadfile --numprocesses 2
 
 .PHONY: $(addprefix run-,$(OWN_SUITES) $(QUICK_SUITES) $(LONG_SUITES) $(EXTERNAL_SUITES) $(SLOW_SUITES) $(PLATFORM_SUITES))
 run-rust:
 	@tools/scripts/with-server $(NEXTEST) $(if $(CRATES),--filterset '$(CRATES)' --no-tests pass)$(if $(ONLY), --filterset '$(ONLY)')
 run-quick-rust:
-	@tools/scripts/with-server $(NEXTEST) --filterset 'not ($(LONG_RUST_TESTS))'
+	@tools/scripts/with-server $(QUICK_NEXTEST) --filterset 'not ($(LONG_MODULES))'
 run-long-rust:
-	@tools/scripts/with-server $(NEXTEST) --filterset '$(LONG_RUST_TESTS)'
+	@tools/scripts/with-server $(NEXTEST) --filterset 'binary(chaos) | binary(long) | $(LONG_MODULES)'
 run-rust-docs:
 	@tools/scripts/quietly cargo test $(RUST_TESTS) --doc
 run-python:
@@ -136,7 +140,7 @@ run-like-macos:
 	@tools/scripts/like-macos $(PYTEST) $(PORTABLE_TESTS) --numprocesses 4
 # zig compiles the C code of the dependencies. Linking would need Apple's SDK.
 run-macos:
-	@cargo-zigbuild clippy --quiet --locked --workspace --all-targets --target aarch64-apple-darwin -- -D warnings
+	@cargo-zigbuild clippy --quiet --locked --workspace --all-targets $(LONG_PROGRAMS) --target aarch64-apple-darwin -- -D warnings
 run-aarch64:
 	@rm -rf .cache/aarch64/wheels
 	@tools/scripts/quietly maturin build --locked --zig --target aarch64-unknown-linux-gnu --compatibility manylinux2014 --out .cache/aarch64/wheels

@@ -12,6 +12,7 @@ mod configs;
 mod consumers;
 mod coordinators;
 mod fetch;
+mod group_offsets;
 mod hostile;
 mod local;
 mod metadata;

@@ -1,8 +1,8 @@
 //! Partitions whose folders would have a name that is taken: by another topic where case is ignored, or by the user.
 
-use super::health::admin;
 use super::quorum::quorum_leader;
 use super::traffic::{loaded, seconds, write_all};
+use super::verdict::admin;
 use super::*;
 
 #[test]

@@ -1,23 +1,13 @@
 //! The verdict of `Admin::cluster_health`, which `headwater cluster status` prints.
 
 use headwater_client::admin::{ClusterHealth, NodeState, Verdict};
-use headwater_client::{Admin, AdminConfig};
 
 use super::starting::begin_start;
+use super::verdict::{admin, health};
 use super::*;
 
 fn address(cluster: &Cluster, index: usize) -> String {
     format!("{}:{PORT}", cluster.machines[index].env.ip())
-}
-
-pub(super) fn admin(env: &SimEnv, bootstrap: &str) -> Admin {
-    let bootstrap = Bootstrap::parse(bootstrap).unwrap();
-    Admin::new(env.new_machine().into(), bootstrap, AdminConfig::default()).unwrap()
-}
-
-/// Checks the health with a new client, within 5 seconds of simulated time.
-pub(super) async fn health(env: &SimEnv, bootstrap: &str) -> ClusterHealth {
-    timeout(Duration::from_secs(5), admin(env, bootstrap).cluster_health()).await.expect("a verdict in time")
 }
 
 async fn with_topic(env: &SimEnv) -> Cluster {

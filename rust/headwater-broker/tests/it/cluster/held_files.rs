@@ -1,7 +1,7 @@
 //! Another program holds the files of a broker, with the rules of Windows.
 
-use super::health::admin;
 use super::traffic::seconds;
+use super::verdict::admin;
 use super::*;
 
 async fn with_a_record(env: &SimEnv) -> (Cluster, Producer) {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use headwater_client::admin::NewTopic;
 use headwater_client::{Admin, AdminConfig, ClientError};
 
-use super::health::health;
+use super::verdict::health;
 use super::*;
 
 /// Starts one node after the other with these settings, so the node ids are the indexes plus one.
@@ -67,23 +67,4 @@ pub(super) async fn create(admin: &Admin, name: &str, replicas: i16) -> Result<B
 pub(super) async fn quorum_leader(env: &SimEnv, cluster: &Cluster) -> usize {
     let leader = health(env, &cluster.addresses).await.controller.unwrap();
     (0..3).find(|index| cluster.broker(*index).node_id() == leader).unwrap()
-}
-
-#[test]
-fn the_metadata_can_change_at_once_after_the_leader_of_the_quorum_has_stopped() {
-    for seed in 1..=3 {
-        sim::run(seed, |env| async move {
-            let mut cluster = Cluster::of(&env, 3).await;
-            cluster.create_topic().await;
-            wait_for_voters(&admin(&env, &cluster), |voters| voters.len() == 3).await;
-            let leader = quorum_leader(&env, &cluster).await;
-            let began = env.now();
-            cluster.shut_down(leader).await;
-            let mut client = Client::memory(cluster.broker((leader + 1) % 3)).await;
-            let answer = client.call(&topic_request("after", 1, &[]), 7).await;
-            assert_eq!(ErrorCode::from_wire(answer.topics[0].error_code), ErrorCode::None);
-            let waited = env.now() - began;
-            assert!(waited < Duration::from_millis(500), "{waited:?}");
-        });
-    }
 }

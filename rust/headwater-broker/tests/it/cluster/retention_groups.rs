@@ -234,3 +234,41 @@ fn a_share_group_holds_the_records_from_its_start_offset() {
         })
     });
 }
+
+#[test]
+fn a_hung_coordinator_does_not_delay_the_topics_of_other_groups() {
+    const SETTINGS: &[(&str, &str)] = &[
+        // The paused node stays the coordinator of its groups.
+        ("broker.session.timeout.ms", "3600000"),
+        ("log.retention.check.interval.ms", "1000"),
+        ("log.retention.ms", "5000"),
+        ("offsets.topic.num.partitions", "3"),
+    ];
+    sim::run(1, |env| async move {
+        let cluster = Cluster::with(&env, 3, SETTINGS).await;
+        let clients = Clients::of(&env, &cluster);
+        let hung = cluster.group_at(2).await;
+        let healthy = cluster.group_at(0).await;
+        let topic = |name: String, group: &str| NewTopic {
+            name,
+            assignment: [(0, vec![cluster.broker(0).node_id()])].into(),
+            configs: [(RETENTION_GROUPS.to_owned(), group.to_owned())].into(),
+            ..NewTopic::default()
+        };
+        let mut topics = Vec::from_iter((0..40).map(|number| topic(format!("held-{number}"), &hung)));
+        topics.push(topic(TOPIC.to_owned(), &healthy));
+        all_ok(clients.admin().create_topics(&topics, false).await);
+        let producer = clients.producer(&[]);
+        for topic in &topics {
+            write(&producer, &topic.name, "key", Some(b"value")).await.unwrap();
+        }
+        let offsets = BTreeMap::from([(partition(), 1.into())]);
+        all_ok(clients.admin().alter_group_offsets(&healthy, &offsets).await);
+        let start = |topic| cluster.broker(0).local_log(topic, 0).unwrap().log_start();
+        assert_eq!(start(TOPIC), 0, "it has not expired yet");
+
+        cluster.machines[2].env.pause();
+        sleep(EXPIRY).await;
+        assert_eq!((start(TOPIC), start("held-0")), (1, 0));
+    });
+}

@@ -107,7 +107,7 @@ fn a_node_that_recovers_its_logs_sends_clients_to_the_others() {
         let _starting = begin_start(&cluster, 2);
         let metadata = connect_early(&env, &cluster, 2).await.call(&all_topics(), 12).await;
         assert_eq!(metadata.topics.len(), 101);
-        let headline = super::health::health(&env, &cluster.addresses).await.headline();
+        let headline = super::verdict::health(&env, &cluster.addresses).await.headline();
         assert!(headline.contains("is starting (waiting for the logs in /data"), "{headline}");
     });
 }

@@ -1,10 +1,10 @@
 //! Nodes that run, but have a slow disk, a slow link or a wrong clock, or are still catching up.
 
-use super::health::{admin, health};
 use super::quorum::quorum_leader;
 use super::traffic::{changes, loaded, seconds, write_all, write_for};
+use super::verdict::{admin, health};
 use super::*;
-use crate::coordinators::{commit, committed};
+use crate::group_offsets::{commit, committed};
 
 const MONTH_MS: i64 = 30 * 24 * 60 * 60 * 1000;
 const SLOW: Duration = Duration::from_secs(2);

@@ -2,9 +2,9 @@
 
 use tokio::time::timeout_at;
 
-use super::health::health;
 use super::quorum::quorum_leader;
 use super::traffic::{changes, loaded, seconds, write_all, write_for};
+use super::verdict::health;
 use super::*;
 
 /// Blocks connections between the nodes, counted from the leader of the quorum, and checks that writes return.

@@ -354,7 +354,7 @@ fn without_another_copy_consumers_get_an_error_until_the_damage_is_skipped() {
             let error = cluster.consume(&env).await.1.expect("an error");
             assert!(error.code() == Some(ErrorCode::CorruptMessage), "{harm:?}: {error}");
             assert!(cluster.broker(0).problems()[0].contains("headwater repair"));
-            let health = super::health::health(&env, &cluster.addresses).await;
+            let health = super::verdict::health(&env, &cluster.addresses).await;
             assert_eq!(health.leaderless.is_empty(), matches!(harm, Flip(..)), "{harm:?}: {health:#?}");
 
             cluster.stop(0).await;
