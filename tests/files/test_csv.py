@@ -217,3 +217,23 @@ def test_only_csv_needs_an_extra(broker, topic, tmp_path, monkeypatch):
         assert producer.send_file(topic, tmp_path / "a.json") == 1
         with pytest.raises(MissingLibraryError, match="extra `sql`"):
             producer.send_file(topic, tmp_path / "a.csv")
+
+
+@pytest.mark.parametrize(
+    "text", ["name\nSmith, John\nDoe, Jane\n", "url\na|b\nc|d\n", "a,b\nv,w,x,y,z\nk,l,m,n,o\n", "a,,\nx,y,z\nk,l,m\n"]
+)
+def test_a_header_that_may_be_a_title_is_not_skipped(read, text):
+    with pytest.raises(MisuseError, match="is a title, or has the names of the columns"):
+        read(text)
+
+
+def test_a_title_is_known_by_an_empty_row_or_by_numbers_below_the_header(read):
+    assert read("Staff\nname,age\nAnn,30\n") == ['{"name":"Ann","age":30}']
+    for title in ("Staff\n\n", "Staff,\n,\n", "# Staff\n"):
+        assert read(title + "name,city\nAnn,Oslo\n") == ['{"name":"Ann","city":"Oslo"}']
+    assert read("name\nSmith, John\n", header_line=1, delimiter=";") == ['{"name":"Smith, John"}']
+
+
+def test_a_header_line_after_the_end_is_refused(read):
+    with pytest.raises(MisuseError, match="`header_line` is 9, but the file has no text"):
+        read(CLEAN, header_line=9)

@@ -31,6 +31,7 @@ _SEPARATORS = ",;\t|"
 # The header is among this many rows.
 _HEAD_ROWS = 50
 _HEAD_CHARACTERS = 1 << 16
+_TITLE_CHARACTERS = 4000
 _TAIL_CHARACTERS = 200
 _BATCH_ROWS_MAX = 16_384
 # A query costs as much as splitting this many bytes, so up to `_SMALL_FILES_MAX` smaller files share one.
@@ -60,6 +61,7 @@ class CsvFile:
         self._split: list[Any] | None = None
         try:
             head = self._inspect()
+            self._head = head[:_TITLE_CHARACTERS]
             if options.encoding:
                 self._copy(options.encoding, newline="")
             lines = [line for line in re.split("[\r\n]", head, maxsplit=2000) if line.strip()][:_HEAD_ROWS]
@@ -161,6 +163,10 @@ class CsvFile:
                 is_first = False
                 yield TableRows(batch.slice(start))
         self._split = None
+        if is_first and (line := self._options.header_line):
+            raise MisuseError(
+                f"`header_line` is {line}, but the file has no text from that line on", arguments={"header_line": None}
+            )
         # An inch mark elsewhere makes the number of quotes even.
         self._may_end_in_quotes = bool(batch) and not self._ends_with(batch)
         self._check_last_quote()
@@ -190,7 +196,7 @@ class CsvFile:
                     arguments={"header_line": None},
                 )
             return None
-        self.header, start = find_header(rows, self._separator, self._options)
+        self.header, start = find_header(rows, self._head, self._separator, self._options)
         self.titles = list(filter(None, (" ".join(row).strip() for row in rows[: max(start - 1, 0)])))
         return start
 

@@ -27,8 +27,11 @@ class Header(NamedTuple):
     is_spaced: bool
 
 
-def find_header(rows: Sequence[Row], separator: str, options: FileOptions) -> tuple[Header, int]:
-    """Returns the header, and how many of the rows come before the data. Some row must have text."""
+def find_header(rows: Sequence[Row], head: str, separator: str, options: FileOptions) -> tuple[Header, int]:
+    """Returns the header, and how many of the rows come before the data.
+
+    Some row must have text. `head` is the start of the file, which also has the blank lines.
+    """
     if options.columns:
         index = 0
         count = 1 if options.header_line else 0
@@ -43,6 +46,13 @@ def find_header(rows: Sequence[Row], separator: str, options: FileOptions) -> tu
             arguments={"columns": None, "header_line": None},
         )
     is_spaced = any(field.startswith(" ") for field in rows[index][1:])
+    if index and not _is_set_apart(head, index, separator) and not _has_numbers(rows[index + 1 :]):
+        raise MisuseError(
+            f"cannot tell whether `{separator.join(rows[0])[:100]}` is a title, or has the names of the columns",
+            hint="give the line that has the names with `header_line`; if there is only one column, also set "
+            "`delimiter` to a character that the file does not have",
+            arguments={"header_line": None, "delimiter": None},
+        )
     return Header(_distinct(given), [bool(name) for name in given], separator, is_spaced), count
 
 
@@ -55,6 +65,17 @@ def _below_titles(rows: Sequence[Row]) -> int:
         if count and 2 * (count + (not row[0].strip())) > typical:
             return index
     return 0
+
+
+def _is_set_apart(head: str, titles: int, separator: str) -> bool:
+    """Returns whether the first rows are marked as titles: by an empty row, as comments, or as Excel's `sep=`."""
+    lines = head.lstrip("\r\n").splitlines()[: titles + 1]
+    return any(not line.replace(separator, "").strip() or line.startswith(("#", "sep=")) for line in lines)
+
+
+def _has_numbers(rows: Sequence[Row]) -> bool:
+    """A row of text is only known to be a header if there are numbers or dates below it."""
+    return any(_NUMBER.fullmatch(field.strip()) or _DATE.match(field.strip()) for row in rows for field in row)
 
 
 def _looks_like_data(names: Row) -> bool:
