@@ -17,6 +17,7 @@ from headwater._sources.order import Truncation
 from headwater.errors import StorageError
 from headwater.lake._state.partitioning import Level, Partitioning
 from headwater.lake._state.reading import External, Reading
+from headwater.lake._state.rules import Rules
 from headwater.lake._state.state import FORMAT_VERSION, Current, Flaw, Position, Schema, State
 from pyiceberg.table import StaticTable
 from support import REPOSITORY
@@ -44,6 +45,9 @@ STATE = State(
         isolation_level="read_uncommitted",
         times=(1, 2),
         has_had_rows=False,
+        has_originals=True,
+        filter="n > 0",
+        rules=Rules(frozenset({"card"}), frozenset({"email"}), "0123456789abcdef"),
     ),
     partitioning=Partitioning((Level("city"), Level("at", "day", "at_day"))),
     schema=Schema(
@@ -57,6 +61,7 @@ STATE = State(
     ),
     flaws=frozenset(Flaw),
     first_offsets={0: 3},
+    group="lake",
     current=Current((Truncation(0, 1, 2, 3),), has_key_schemas=True),
 )
 
