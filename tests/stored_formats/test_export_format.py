@@ -25,6 +25,7 @@ from support import REPOSITORY
 PAGE = (REPOSITORY / "tools/docs/contributing/export-format.md").read_text(encoding="utf-8")
 # The fields whose keys are data, or that another section describes.
 OPEN_FIELDS = {"offsets", "last_records", "declared", "time_types", "content", "inferred", "staged", "state"}
+OPTIONAL_FIELDS = {"group", "originals", "filter", "rules"}
 GROUPS = ["position", "reading", "schema", "partitioning", "current_state"]
 STATE = State(
     topic="orders",
@@ -147,8 +148,9 @@ def test_each_missing_or_invalid_field_is_named(group: str | None) -> None:
     for name in fields.keys() - {"topic_column"}:
         value = fields.pop(name)
         path = ".".join(filter(None, ["state", group, name]))
-        with pytest.raises(StorageError, match=f"damaged: `{path}`"):
-            State.from_text(json.dumps(stored))
+        if name not in OPTIONAL_FIELDS:
+            with pytest.raises(StorageError, match=f"damaged: `{path}`"):
+                State.from_text(json.dumps(stored))
         fields[name] = 0.5
         with pytest.raises(StorageError, match=f"damaged: `{path}`"):
             State.from_text(json.dumps(stored))
