@@ -20,7 +20,8 @@ lint-python: .venv/spark.stamp
 lint-python-and-docs: lint-python
 	@$(MAKE) docs
 lint-rust:
-	@$(STEP) "clippy" cargo clippy --quiet --workspace --all-targets $(LONG_PROGRAMS) --locked -- -D warnings
+	@$(STEP) "clippy" cargo clippy --quiet --workspace --all-targets --locked -- -D warnings
+	@$(STEP) "clippy for the long tests" cargo clippy --quiet $(RUST_TESTS) $(LONG_PROGRAMS) -- -D warnings
 	@$(STEP) "rustdoc" env RUSTDOCFLAGS="-D warnings" cargo doc --quiet --workspace --no-deps --locked --features headwater-log/sim
 
 # Looks up the Rust dependencies in the RustSec database of vulnerabilities.

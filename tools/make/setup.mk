@@ -19,9 +19,9 @@ platform-setup: .venv/tools.stamp .venv/release-tools.stamp .venv/dev.stamp .cac
 container-setup: .cache/kubernetes.stamp .cache/testcontainers.stamp .venv/containers.stamp
 	@tools/scripts/need-packages podman crun mmdebstrap ip iptables curl openssl
 build-quick-rust-tests: | $(PY)
-	@$(STEP) "build of the quick rust tests" tools/scripts/quietly cargo test $(RUST_TESTS) --no-run
-build-rust-tests: | $(PY)
-	@$(STEP) "build of the rust tests" tools/scripts/quietly cargo test $(RUST_TESTS) --tests $(LONG_PROGRAMS) --no-run
+	@$(STEP) "build of the rust tests" tools/scripts/quietly cargo test $(RUST_TESTS) --no-run
+build-rust-tests: build-quick-rust-tests
+	@$(STEP) "build of the long rust tests" tools/scripts/quietly cargo test $(RUST_TESTS) $(LONG_PROGRAMS) --no-run
 
 .PHONY: tools kafka-jars spark-jars spark-versions go-clients s3-server store-emulators programs crates licenses
 tools: .venv/tools.stamp

@@ -2,10 +2,10 @@
 
 # Each target `run-NAME` is a suite. tools/scripts/suites runs them in order and prints a summary.
 SUITES := $(PY) tools/scripts/suites
-OWN_SUITES := rust rust-docs python stubs
+OWN_SUITES := rust rust-clusters rust-docs python stubs
 # The same tests in two parts.
 QUICK_SUITES := quick-rust rust-docs quick-python stubs
-LONG_SUITES := long-rust long-python
+LONG_SUITES := long-rust rust-clusters long-python
 EXTERNAL_SUITES := kafka-messages s3-bucket external network spark notebooks
 SLOW_SUITES := fuzz-targets seeds year broken-links slow slow-network slow-spark spark-3.5 spark-4.0
 SLOW_SUITES += sail rust-example containers
@@ -16,7 +16,7 @@ clients, kcat, Spark, Chromium, PostgreSQL, S3, MQTT, Prometheus, network namesp
 .PHONY: test-rust test-python test-long test-external test-platforms test-containers
 # The quick and the long Rust tests, or those of a nextest filter: ONLY='package(headwater-log)'.
 test-rust: .venv/tools.stamp build-rust-tests
-	@$(SUITES) rust
+	@$(SUITES) rust rust-clusters
 # The quick and the long Python tests, or those of a pytest expression: ONLY=streams.
 test-python: .venv/tools.stamp .venv/dev.stamp
 	@$(SUITES) python
@@ -38,15 +38,15 @@ test-containers: .venv/tools.stamp .venv/dev.stamp
 test-suites: .venv/tools.stamp
 	$(if $(filter $(EXTERNAL_SUITES),$(NAMES)),@$(MAKE) $(TOGETHER) external-programs)
 	$(if $(filter rust,$(NAMES)),@$(MAKE) --silent build-rust-tests)
-	$(if $(filter-out rust rust-docs,$(NAMES)),@$(MAKE) --silent .venv/dev.stamp)
+	$(if $(filter-out rust rust-clusters rust-docs,$(NAMES)),@$(MAKE) --silent .venv/dev.stamp)
 	@$(SUITES) $(NAMES)
 
 RUST_TESTS := --locked --workspace
-# Programs that only have long tests. They have `test = false`, so cargo builds them only if they are named.
+# Programs that only have long tests. They have `test = false`, so cargo builds them only if they are named, and not
+# together with `--tests` or `--all-targets`.
 LONG_PROGRAMS := --test chaos --test long
 # Some tests wait for a server or for the disk, so one more runs at a time than the machine has cores.
-QUICK_NEXTEST := cargo nextest run $(RUST_TESTS) --test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1))
-NEXTEST := $(QUICK_NEXTEST) --tests $(LONG_PROGRAMS)
+NEXTEST := cargo nextest run $(RUST_TESTS) --test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1))
 # tools/scripts/suites reads the counts from this report; .config/nextest.toml names the same file.
 REPORT := --junitxml .cache/reports/default/junit.xml
 PYTEST := env PYTHONHASHSEED=0 $(PY) -m pytest $(REPORT)
@@ -60,11 +60,13 @@ SPARK_TESTS := tests/spark --timeout 300 --dist loadfile --numprocesses 2
 
 .PHONY: $(addprefix run-,$(OWN_SUITES) $(QUICK_SUITES) $(LONG_SUITES) $(EXTERNAL_SUITES) $(SLOW_SUITES) $(PLATFORM_SUITES))
 run-rust:
-	@tools/scripts/with-server $(NEXTEST) $(if $(CRATES),--filterset '$(CRATES)' --no-tests pass)$(if $(ONLY), --filterset '$(ONLY)')
+	@tools/scripts/with-server $(NEXTEST) $(if $(CRATES),--filterset '$(CRATES)' --no-tests pass)$(if $(ONLY), --filterset '$(ONLY)' --no-tests warn)
+run-rust-clusters:
+	@$(NEXTEST) $(LONG_PROGRAMS)$(if $(ONLY), --filterset '$(ONLY)' --no-tests pass)
 run-quick-rust:
-	@tools/scripts/with-server $(QUICK_NEXTEST) --filterset 'not ($(LONG_MODULES))'
+	@tools/scripts/with-server $(NEXTEST) --filterset 'not ($(LONG_MODULES))'
 run-long-rust:
-	@tools/scripts/with-server $(NEXTEST) --filterset 'binary(chaos) | binary(long) | $(LONG_MODULES)'
+	@tools/scripts/with-server $(NEXTEST) --filterset '$(LONG_MODULES)'
 run-rust-docs:
 	@tools/scripts/quietly cargo test $(RUST_TESTS) --doc
 run-python:
@@ -94,11 +96,11 @@ run-fuzz-targets:
 	@RUSTFLAGS="--cfg fuzzing" cargo check --quiet --locked --manifest-path tools/fuzz/Cargo.toml
 # More seeds than those of `make test`, without another build. `make sim` is faster for hundreds of seeds.
 run-seeds:
-	@HEADWATER_SEEDS=1..25 $(NEXTEST) --filterset 'binary(chaos) | test(acknowledged_changes_survive) | (package(headwater-copier) & test(recovery::))'
+	@HEADWATER_SEEDS=1..25 $(NEXTEST) --test chaos --test it --filterset 'binary(chaos) | test(acknowledged_changes_survive) | (package(headwater-copier) & test(recovery::))'
 run-year:
-	@$(NEXTEST) --run-ignored only nothing_grows_in_a_year
+	@$(NEXTEST) --test long --test it --run-ignored only nothing_grows_in_a_year
 run-broken-links:
-	@$(NEXTEST) --run-ignored only writes_return_after_every_fault
+	@$(NEXTEST) --test long --run-ignored only writes_return_after_every_fault
 run-slow:
 	@$(PYTEST) $(MOST_TESTS) --numprocesses 3 -m slow
 run-slow-network:
@@ -140,7 +142,7 @@ run-like-macos:
 	@tools/scripts/like-macos $(PYTEST) $(PORTABLE_TESTS) --numprocesses 4
 # zig compiles the C code of the dependencies. Linking would need Apple's SDK.
 run-macos:
-	@cargo-zigbuild clippy --quiet --locked --workspace --all-targets $(LONG_PROGRAMS) --target aarch64-apple-darwin -- -D warnings
+	@cargo-zigbuild clippy --quiet --locked --workspace --all-targets --target aarch64-apple-darwin -- -D warnings
 run-aarch64:
 	@rm -rf .cache/aarch64/wheels
 	@tools/scripts/quietly maturin build --locked --zig --target aarch64-unknown-linux-gnu --compatibility manylinux2014 --out .cache/aarch64/wheels
