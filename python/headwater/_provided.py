@@ -5,7 +5,7 @@ from __future__ import annotations
 from importlib import import_module
 from types import ModuleType
 
-from headwater import _headwater
+from headwater._headwater import provide
 
 # By the role under which `provided.rs` asks for them.
 MODULES = {
@@ -49,4 +49,4 @@ def _load(role: str) -> ModuleType:
     return import_module(f"headwater.{MODULES[role]}")
 
 
-_headwater.provide(_load)
+provide(_load)
