@@ -2,11 +2,13 @@
 
 import datetime as dt
 import json
+import re
 from decimal import Decimal
 
 import headwater
 import pyarrow.dataset as ds
 import pytest
+from headwater.errors import MisuseError
 from support.rest import Rest
 
 pytestmark = pytest.mark.strict_warnings
@@ -88,3 +90,39 @@ def test_a_title_alone_makes_no_type(broker, topic):
     schema = {"type": "object", "properties": {"day": {"type": "integer", "title": "io.debezium.time.Date"}}}
     send(broker, topic, schema, {"day": 1, "more": True})
     assert fields(headwater.scan(topic, broker).to_arrow()) == [{"day": 1, "more": True}]
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+@pytest.mark.parametrize(
+    ("names", "options"),
+    [
+        (["price"], {}),
+        (["photo"], {"current_state": True}),
+        (["day"], {"bad_rows": "column"}),
+        ([*COLUMNS, "inner"], {}),
+    ],
+)
+def test_a_table_with_encoded_values_names_its_retype(broker, topic, tmp_path, names, options):
+    inner = {"day": 19782, "n": 1}
+    schemas = ROW | {"inner": struct("Inner", day=ROW["day"], n=INT)}
+    schema = struct("Order", **{name: schemas[name] for name in names})
+    value = {name: (WRITTEN | {"inner": inner})[name] for name in names}
+    # Without the indexes, it is read like any other JSON Schema.
+    send(broker, topic, json.loads(json.dumps(schema).replace("connect.index", "index")), value)
+    headwater.export(topic, broker, tmp_path, **options)
+    Rest(broker.console().url).call("DELETE", f"/subjects/{topic}-value")
+    send(broker, topic, schema, value)
+    if "current_state" not in options:
+        with pytest.raises(MisuseError, match="Kafka Connect's encoding"):
+            headwater.scan(topic, broker, lake=tmp_path).to_arrow()
+    for retype in (False, True):
+        with pytest.raises(MisuseError, match="Kafka Connect's encoding") as caught:
+            headwater.export(topic, broker, tmp_path, retype=retype)
+    assert ds.dataset(tmp_path).count_rows() == 1
+
+    (chosen,) = re.findall(r'value_schema="(.*)"', caught.value.hint)
+    headwater.export(topic, broker, tmp_path, retype=True, value_schema=chosen)
+    send(broker, topic, schema, value)
+    headwater.export(topic, broker, tmp_path)
+    decoded = {name: EXPECTED[name] for name in ("price", "numeric", "ratio", "tags") if name in names}
+    assert fields(ds.dataset(tmp_path).to_table()) == [value | decoded] * (1 if "current_state" in options else 3)

@@ -108,6 +108,7 @@ def _plan(
             bad_rows = (rows for file in bad_files for rows in readers.fields(file, state, record_columns))
             records = with_ordering_columns(records.with_bad_rows(bad_rows), state)
             found = types_of(records, state, has_offsets=False)
+            feed.check_encoded_types(state, ends, found)
         retyping = records.retyping(
             state.fields.without(hashed), [*hidden_columns(state, found), *hashed], state.has_keys
         )

@@ -15,6 +15,7 @@ from headwater.errors import MisuseError, OffsetError
 from headwater.lake._messages import log, quoted
 from headwater.lake._records import columns
 from headwater.lake._records.column_warnings import warn_about_mixed_meanings
+from headwater.lake._records.encoded_types import check_encoded_types
 from headwater.lake._records.plans import Plans, at_time, ends_of, fetching, pin
 from headwater.lake._records.recognition import recognized, with_known_formats
 from headwater.lake._state.partitioning import Partitioning
@@ -170,8 +171,12 @@ class Feed:
             if not self.has_dead_letters:
                 records.prepare()
             found = types_of(records, state, has_offsets=position.offsets != state.offsets)
+            self.check_encoded_types(state, ends, found)
         after = columns.next_columns(state, table, found, stores_bad_rows=not self.has_dead_letters)
         return records, found, replace(after, position=position)
+
+    def check_encoded_types(self, state: State, ends: dict[int, int], found: columns.RecordTypes) -> None:
+        check_encoded_types(state, found.inference, lambda: self.next_records(state, ends, "column", "warn"))
 
     def next_records(
         self, state: State, ends: dict[int, int], bad_rows: str | Unchosen | None, on_data_loss: str

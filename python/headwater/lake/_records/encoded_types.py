@@ -1,0 +1,99 @@
+"""Stops a table that has stored the encoded form of a field, once the field's schema gives it a type.
+
+Kafka Connect writes a date as a number, and a decimal as base64. A table that has read its JSON Schema like any other
+has these forms, and typed values beside them would be null, or mean something else in the same column.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+from headwater._display import notebook
+from headwater._headwater import ExportPlan, Inference
+from headwater.errors import MisuseError
+from headwater.lake._messages import quoted
+from headwater.lake._state.state import State
+
+# "Inferred types" in `export-format.md` describes this.
+_Type = dict[str, Any]
+
+
+def check_encoded_types(state: State, found: Inference | None, on_their_own: Callable[[], ExportPlan]) -> None:
+    """Raises a `MisuseError` that names the `retype`. `found` has continued the table's inference with new records.
+
+    `on_their_own` returns these records without the table's types. It is only read if they change or miss a type.
+    """
+    if not (found and state.schema.inference and state.schema.inference.declared_parts):
+        return
+    stored = json.loads(state.schema.inference.to_text())
+    # Only Avro and Protobuf have families. They have their own rules for a new type.
+    if all(subject.get("families") for subject in stored["schemas"].values()):
+        return
+    continued = json.loads(found.to_text())
+    parts = ("value_fields", "key_fields")
+    if not found.misfits and all(stored[part] == continued[part] for part in parts):
+        return
+    with notebook.quiet():
+        inference = on_their_own().inference
+    if inference is None:
+        return
+    new = json.loads(inference.to_text())
+    values, keys = (_members(stored[part], new[part]) for part in parts)
+    if not (values or keys):
+        return
+    choices = [f'`value_schema="{_listed(values)}, ..."`'] if values else []
+    if keys:
+        choices.append(f'`key_schema="{_key_type(state, stored["key_fields"][0], new["key_fields"][0])}"`')
+    hint = f"run one export with `retype=True` and {' and '.join(choices)}"
+    if state.reading.value_schema is not None and values:
+        hint += ", with your other types added"
+    if keys and state.has_keys:
+        hint = "the current state keeps the type of its keys, so export to a new table"
+    raise MisuseError(
+        f"the table has Kafka Connect's encoding of `{next(iter(values), state.record.key)}`, such as a number for a "
+        "date or base64 for a decimal, but new records are read with their types",
+        hint=hint,
+        arguments=dict.fromkeys(["retype", "value_schema", "key_schema"]),
+    )
+
+
+def _members(stored: list[_Type], new: list[_Type]) -> dict[str, str]:
+    by_name = {each["name"]: each for each in new}
+    types = {each["name"]: _common_type(each, by_name[each["name"]]) for each in stored if each["name"] in by_name}
+    return {name: type for name, type in types.items() if type}
+
+
+def _listed(members: dict[str, str]) -> str:
+    return ", ".join(f"{name if name.isidentifier() else quoted(name)} {type}" for name, type in members.items())
+
+
+def _key_type(state: State, stored: _Type, new: _Type) -> str | None:
+    """Unlike a value schema, the type of a key must have all its fields."""
+    if not ("fields" in stored and "fields" in new):
+        return _common_type(stored, new)
+    types = {path[1]: type for path, type in state.fields.types().items() if path[:-1] == (state.record.key,)}
+    return f"struct<{_listed(types | _members(stored['fields'], new['fields']))}>"
+
+
+def _common_type(stored: _Type, new: _Type) -> str | None:
+    """Returns the type that gives stored and new values one meaning; None if they have that anyway."""
+    if "fields" in stored and "fields" in new:
+        members = _members(stored["fields"], new["fields"])
+        return f"struct<{_listed(members)}, ...>" if members else None
+    if "of" in stored and "of" in new:
+        inner = _common_type(stored["of"], new["of"])
+        return inner and (f"array<{inner}>" if new["type"] == "list" else f"map<string, {inner}>")
+    match stored.get("as", stored["type"]), new.get("as", new["type"]):
+        case "number", "date" | "time" | "timestamp" if "as" in new:
+            # The inferred type of a timestamp does not tell the unit of its numbers.
+            return "long"
+        case "string" | "text", "bytes":
+            return "string"
+        case "string" | "text", "decimal":
+            return f"decimal({new['precision']}, {new['scale']})[base64]"
+        case "record" | "object", "number" if {each["name"] for each in stored["fields"]} == {"scale", "value"}:
+            # Debezium's `VariableScaleDecimal`. If a value needs more digits, `retype` says so.
+            return "decimal(38, 18)"
+    return None
