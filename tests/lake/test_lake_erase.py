@@ -171,3 +171,22 @@ def test_a_merge_that_began_earlier_leaves_no_copy(local: Lake, monkeypatch: pyt
     lake.merge(local.to)
     assert local.column() == [1, 2]
     assert EMAIL.encode() not in stored_bytes(local.to)
+
+
+def test_a_value_in_place_of_its_object(directory: Lake) -> None:
+    directory.send([{"to": BOB}])
+    directory.export(bad_rows="column")
+    directory.send([{"to": EMAIL}, {"to": BOB["email"], "from": EMAIL}])
+    directory.export()
+    assert lake.erase(directory.to, f"to.{OF_ANN}").rows == 1
+    assert directory.column() == [0, 2]
+
+
+def test_the_name_of_a_folder_goes_with_its_rows(local: Lake, caplog: pytest.LogCaptureFixture) -> None:
+    local.send([ANN, BOB])
+    local.export(partition_by="email")
+    done = lake.erase(local.to, OF_ANN, purge=True)
+    assert (done.rows, local.column()) == (1, [1])
+    is_delta = lake.describe_table(local.to).format == "delta"
+    assert done.has_history == is_delta == ("keeps the names of the erased folders" in caplog.text)
+    assert (b"ann%40" in stored_bytes(local.to) or EMAIL.encode() in stored_bytes(local.to)) == is_delta

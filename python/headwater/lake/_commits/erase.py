@@ -81,8 +81,12 @@ def erase(
                 found = opened.read_newest(eraser.find)
             else:
                 prune(opened)
-                found = _erase_and_purge(opened, eraser) if purge else opened.change_newest(eraser.commit)
-            return Erasure(sum(found.values()), len(found), has_history=opened.lists_files and (dry_run or not purge))
+                found = _erase_and_purge(opened, eraser) if purge else eraser.erase()
+            has_history = opened.lists_files and (dry_run or not purge)
+            if opened.format == "delta" and not has_history and eraser.has_emptied_folder(found):
+                log.warning("the log of the table keeps the names of the erased folders until its entries expire")
+                has_history = True
+            return Erasure(sum(found.values()), len(found), has_history)
 
     return watched("erase", erase_all, log)
 
@@ -90,7 +94,7 @@ def erase(
 def _erase_and_purge(table: Table, eraser: _Eraser) -> dict[DataFile, int]:
     # A file that no version lists is left from a crash, or belongs to a commit that must fail after ours.
     stored = table.stored_files()
-    found = table.change_newest(lambda: eraser.commit(always=True))
+    found = eraser.erase(always=True)
     table.change_newest(table.delete_history)
     if stored:
         store, paths = stored
@@ -125,7 +129,19 @@ class _Eraser:
                     self._counts[file] = sum(matcher.matches(rows).true_count for rows in batches)
         return {file: self._counts[file] for file in files if self._counts[file]}
 
-    def commit(self, *, always: bool = False) -> dict[DataFile, int]:
+    def erase(self, *, always: bool = False) -> dict[DataFile, int]:
+        """Deletes the matching rows. With `always`, it commits even if there are none."""
+        found = self._table.change_newest(lambda: self._commit(always=always))
+        if self.has_emptied_folder(found):
+            # A version names the files that it has removed, and the name of a folder is a value of its rows.
+            found |= self._table.change_newest(lambda: self._commit(always=True))
+        return found
+
+    def has_emptied_folder(self, found: Mapping[DataFile, int]) -> bool:
+        folders = {file.folder for file in found} - {file.folder for file in self._table.files()}
+        return bool(folders and self._state.partitioning.levels)
+
+    def _commit(self, *, always: bool) -> dict[DataFile, int]:
         table = self._table
         found = self.find()
         if not (found or always):

@@ -126,9 +126,12 @@ def _has_value(raw: bytes | None, condition: _Condition, *, is_bad: bool) -> boo
     if is_object and not is_bad:
         return False
     word = b"(?:" + b"|".join(map(re.escape, spellings)) + rb")(?![\w@-]|\.\w)"
-    name = condition.path[-1].encode()
-    if name + b'"' in raw or name + b'\\"' in raw:
-        return bool(re.search(b'"' + re.escape(name) + rb'[\\"]+\s*:[\s\\"\[]*' + word, raw))
+    # A row is often bad because a value stands in place of the object that should have it.
+    names = [name.encode() for name in condition.path if not name.isdecimal()] or [condition.path[-1].encode()]
+    if re.search(b'"(?:' + b"|".join(map(re.escape, names)) + rb')[\\"]+\s*:[\s\\"\[]*' + word, raw):
+        return True
+    if names[-1] + b'"' in raw or names[-1] + b'\\"' in raw:
+        return False
     return not is_object and bool(re.search(rb"(?<![\w.@-])" + word, raw))
 
 

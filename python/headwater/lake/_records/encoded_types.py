@@ -85,6 +85,10 @@ def _common_type(stored: _Type, new: _Type) -> str | None:
     if "of" in stored and "of" in new:
         inner = _common_type(stored["of"], new["of"])
         return inner and (f"array<{inner}>" if new["type"] == "list" else f"map<string, {inner}>")
+    return _common_scalar(stored, new)
+
+
+def _common_scalar(stored: _Type, new: _Type) -> str | None:
     match stored.get("as", stored["type"]), new.get("as", new["type"]):
         case "number", "date" | "time" | "timestamp" if "as" in new:
             # The inferred type of a timestamp does not tell the unit of its numbers.
