@@ -1776,6 +1776,12 @@ class SchemaComparison:
 def span_of_records(rows: TableRows) -> tuple[int, int, int] | None:
     """Returns the partition of raw records, the offset after the last one, and the oldest timestamp in ms. Internal."""
 
+def bytes_by_partition(rows: TableRows, partitioner: str, count: int) -> list[int]:
+    """Returns the bytes of raw records that each partition gets. With the partitioner "" they keep theirs. Internal."""
+
+def merge_records(batches: Sequence[TableRows]) -> tuple[TableRows, list[tuple[TableRows, TableRows]]]:
+    """Merges raw records by timestamp until a batch ends. Also returns the taken and the rest of each. Internal."""
+
 def selected_records(rows: TableRows, plan: Plan) -> TableRows:
     """Returns those of the raw records that match the `filter` and the `search` of a plan. Internal."""
 

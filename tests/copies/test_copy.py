@@ -1,5 +1,6 @@
 """`headwater copy`, which appends a range of records to another topic."""
 
+import heapq
 import json
 import random
 import signal
@@ -235,7 +236,51 @@ def test_one_partition_needs_no_partitioner_and_keeps_the_order(broker):
     topic = fill(broker)
     to = create(broker, 1)
     headwater.copy(topic, broker, to)
-    assert records(to, broker)[0] == [row for rows in records(topic, broker).values() for row in rows]
+    partitions = [rows for _, rows in sorted(records(topic, broker).items())]
+    assert records(to, broker)[0] == list(heapq.merge(*partitions, key=lambda row: row["timestamp"]))
+
+
+@pytest.mark.parametrize("from_lake", [False, True])
+def test_a_key_in_several_partitions_keeps_its_order(broker, small_steps, monkeypatch, tmp_path, from_lake):
+    monkeypatch.setattr(sources, "_AHEAD_BYTES_MIN", 1)
+    monkeypatch.setattr(sources, "_AHEAD_BYTES", 1)
+    topic = create(broker, 4)
+    to = create(broker, 2)
+    chance = random.Random(0)
+    with headwater.Producer(broker) as producer:
+        for number in range(120):
+            partition = chance.randrange(3)
+            producer.produce(topic, str(number), key=f"k{number % 6}", partition=partition, timestamp=OLD_MS + number)
+    options = {"partitioner": "murmur2_random", "new_timestamps": True}
+    if from_lake:
+        headwater.export(topic, broker, tmp_path, value_format="bytes", progress=False)
+        options["lake"] = tmp_path
+    with pytest.raises(Interrupted):
+        headwater.copy(topic, broker, to, progress=after(30), **options)
+    assert headwater.copy(topic, broker, to, **options).records > 0
+    copied = [[int(row["value"]) for row in rows] for rows in records(to, broker).values()]
+    assert all(numbers == sorted(numbers) for numbers in copied)
+    assert list(heapq.merge(*copied)) == list(range(120))
+
+
+@pytest.mark.parametrize("partitioner", [None, "murmur2_random", "consistent_random"])
+def test_no_partition_gets_more_than_its_retention_in_bytes(broker, partitioner):
+    topic = create(broker, 3)
+    to = create(broker, 3, retention_bytes=20_000)
+    with headwater.Producer(broker) as producer:
+        for number in range(300):
+            producer.produce(topic, bytes(100), key=str(number), partition=number % 3)
+        for _ in range(25):
+            producer.produce(topic, bytes(500), key="frequent", partition=1)
+    with pytest.raises(MisuseError, match=r"may delete copied records at once.*`retention.bytes=20000`"):
+        headwater.copy(topic, broker, to, partitioner=partitioner, new_timestamps=True)
+    assert count(to, broker, isolation_level="read_uncommitted") == 0
+    assert headwater.copy(topic, broker, to, partitioner=partitioner, end=100).records == 300
+
+
+def test_the_topic_of_the_positions_is_no_target(broker, topic):
+    with pytest.raises(MisuseError, match="stores the positions"):
+        headwater.copy(topic, broker, "headwater-copies")
 
 
 @pytest.mark.parametrize(
@@ -274,6 +319,8 @@ def test_a_record_may_be_as_large_as_the_target_allows(broker):
     topic, to = (create(broker, 1, max_message_bytes=4 << 20) for _ in range(2))
     with headwater.Producer(broker, max_request_size=4 << 20) as producer:
         producer.produce(topic, bytes(3 << 20))
+    with pytest.raises(MisuseError, match=r"^the record .*\d\nhint: a copy takes that limit from its target"):
+        headwater.copy(topic, broker, new_name())
     assert headwater.copy(topic, broker, to).records == 1
 
 
@@ -312,6 +359,27 @@ def test_a_range_that_is_gone_is_refused(broker, start):
     with pytest.warns(DataLossWarning):
         assert headwater.copy(topic, broker, to, start=start, on_data_loss="warn").records == 85
     assert headwater.copy(topic, broker, to).records == 85
+
+
+@pytest.mark.parametrize("origin", ["topic", "backup", "lake"])
+def test_a_range_before_the_first_record_is_refused(broker, tmp_path, origin):
+    topic = create(broker, 1, retention_ms=100_000 * DAY_MS)
+    with headwater.Producer(broker) as producer:
+        producer.produce_many(topic, map(str, range(4)), timestamps=[OLD_MS + day * DAY_MS for day in range(4)])
+    with headwater.Admin(broker) as admin:
+        admin.delete_records({(topic, 0): 2})
+    options = {}
+    if origin == "backup":
+        headwater.copies.backup(broker, tmp_path, topics=topic, progress=False)
+        options["source"] = tmp_path
+    elif origin == "lake":
+        headwater.export(topic, broker, tmp_path, value_format="bytes", start=2, progress=False)
+        options["lake"] = tmp_path
+    for bounds in [{"end": 2}, {"end": {0: 1}}, {"end": "2024-01-02"}, {"start": "2024-01-01", "end": "2024-01-02"}]:
+        with pytest.raises(DataLossError):
+            headwater.copy(topic, broker, new_name(), **bounds, **options)
+    for bounds in [{"end": 3}, {"end": "2024-01-04"}, {"start": "2024-01-04"}]:
+        assert headwater.copy(topic, broker, new_name(), **bounds, **options).records == 1
 
 
 def test_a_backup_completes_a_copy_whose_records_have_expired(broker, small_steps, tmp_path):
@@ -382,6 +450,24 @@ def test_a_lake_with_a_filter_lacks_records(broker, tmp_path):
         headwater.copy(topic, broker, new_name(), lake=tmp_path)
     with pytest.warns(DataLossWarning):
         assert headwater.copy(topic, broker, new_name(), lake=tmp_path, on_data_loss="warn").records == 5
+
+
+def test_a_lake_lacks_its_dead_letters(broker, topic, tmp_path):
+    options = {"value_schema": "n long", "original_values": True, "dead_letters": new_name(), "progress": False}
+
+    def export(value):
+        with headwater.Producer(broker) as producer:
+            producer.produce(topic, value)
+        headwater.export(topic, broker, tmp_path, **options)
+
+    export('{"n": 1}')
+    assert headwater.copy(topic, broker, new_name(), lake=tmp_path).records == 1
+    export("broken")
+    export('{"n": 2}')
+    with pytest.raises(DataLossError, match="has sent to the dead letters"):
+        headwater.copy(topic, broker, new_name(), lake=tmp_path)
+    with pytest.warns(DataLossWarning):
+        assert headwater.copy(topic, broker, new_name(), lake=tmp_path, on_data_loss="warn").records == 2
 
 
 def test_a_lake_with_decoded_keys_returns_their_bytes_but_no_rows_from_before_the_option(broker, topic, tmp_path):

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import shlex
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
 
-from headwater._headwater import Admin, SchemaComparison, TableRows, span_of_records
+from headwater._display import status_line
+from headwater._headwater import Admin, SchemaComparison, TableRows, bytes_by_partition, span_of_records
 from headwater.errors import AuthorizationError, MisuseError
 
 # Few topics have a shorter retention.
 _UNKNOWN_RETENTION_MS = 3_600_000
+# About what a log stores for a record besides its key, its value and its headers.
+_RECORD_BYTES = 10
 _NEW_TIMESTAMPS = "give the records the current time with `new_timestamps`"
 
 Check = Callable[[TableRows], None]
@@ -66,6 +69,29 @@ class Timestamps:
             problem = f"`{self._topic}` may delete {records} at once, and its `retention.ms` cannot be read"
             remedy = "allow DescribeConfigs on the topic"
         raise MisuseError(problem, hint=f"{remedy}, or {_NEW_TIMESTAMPS}", arguments={"new_timestamps": None})
+
+
+def check_size(
+    topic: str, settings: dict[str, str], partitions: int, partitioner: str | None, batches: Iterable[TableRows]
+) -> None:
+    """Checks that no partition gets more than `retention.bytes`. Only reads `batches` if the topic has that limit."""
+    limit = int(settings.get("retention.bytes", -1))
+    if limit < 0 or "delete" not in settings.get("cleanup.policy", "delete"):
+        return
+    sizes = [0] * partitions
+    with status_line.task("measuring the records") as show_wait:
+        for rows in batches:
+            show_wait()
+            overhead = _RECORD_BYTES * len(rows) // partitions
+            added = bytes_by_partition(rows, partitioner or "", partitions)
+            sizes = [size + more + overhead for size, more in zip(sizes, added, strict=True)]
+            if max(sizes) > limit:
+                raise MisuseError(
+                    f"`{topic}` may delete copied records at once, because it has `retention.bytes={limit}`, and its "
+                    f"partition {sizes.index(max(sizes))} would get more before compression",
+                    hint=f"raise it, as with `headwater config alter --topic {shlex.quote(topic)} -c "
+                    "retention.bytes=-1`, or copy a smaller range",
+                )
 
 
 def check_schemas(registries: SchemaComparison, rows: TableRows) -> None:

@@ -18,9 +18,10 @@ import pyarrow.compute as pc
 from headwater._clients.read_options import ReadOptions
 from headwater._clients.types import Offsets
 from headwater._copy.checkpoints import Checkpoint
-from headwater._copy.sources import COLUMNS, Step, raw_plan
+from headwater._copy.sources import COLUMNS, Step, may_end_too_early, raw_plan
 from headwater._display import status_line
-from headwater._headwater import TableRows, selected_records
+from headwater._headwater import Loss, TableRows, selected_records
+from headwater._runtime.checkpoints import accept
 from headwater._sources.names import DECODED, RAW, TOMBSTONE
 from headwater.errors import MisuseError
 from headwater.lake._readers.lakes import Lake
@@ -66,15 +67,20 @@ class LakeRecords:
         source = open_table_source(self._topic, self._cluster, options, for_copy=True)
         names = self._names(source)
         self._blocks.clear()
+        count = 0
         with status_line.task(f"reading `{self._location}`") as show_wait:
             for batch in source.narrow(list(names.values())).batches():
                 rows = self._as_raw(pa.record_batch(batch), names)
+                count += len(rows)
                 self._add(pa.record_batch(selected_records(TableRows(rows), self._raw)))
                 show_wait()
         for blocks in self._blocks.values():
             blocks.sort()
         if checkpoint:
             return checkpoint
+        if not count and source.lacks_beginning and may_end_too_early(self._raw):
+            problem = f"the range ends before the first records that `{self._location}` and its topic have"
+            accept([Loss("deleted", problem)], options.on_data_loss)
         read = source.end_offsets()
         ends = {at: self._ends.get(at, read[at]) for at in source.pin()}
         starts = ends | {at: blocks[0].first_offset for at, blocks in self._blocks.items()}
@@ -131,19 +137,25 @@ class LakeRecords:
 
     def steps(self) -> Iterator[Step]:
         for blocks in self._blocks.values():
-            held: list[pa.RecordBatch] = []
-            added_bytes = 0
-            for block in blocks:
-                if added_bytes >= _STEP_BYTES:
-                    # No later block has a record before the first one of this block.
-                    rows = _merged(held)
-                    count = pc.sum(pc.less(rows["offset"], block.first_offset)).as_py()
-                    yield Step.of(TableRows(rows.slice(0, count)))
-                    held = [rows.slice(count)]
-                    added_bytes = 0
-                held.append(self._read(block))
-                added_bytes += block.size
-            yield Step.of(TableRows(_merged(held)))
+            yield from self._steps_of(blocks, _STEP_BYTES)
+
+    def steps_by_partition(self) -> list[Iterator[Step]]:
+        return [self._steps_of(self._blocks[at], _STEP_BYTES // len(self._blocks)) for at in sorted(self._blocks)]
+
+    def _steps_of(self, blocks: list[_Block], step_bytes: int) -> Iterator[Step]:
+        held: list[pa.RecordBatch] = []
+        added_bytes = 0
+        for block in blocks:
+            if added_bytes > step_bytes:
+                # No later block has a record before the first one of this block.
+                rows = _merged(held)
+                count = pc.sum(pc.less(rows["offset"], block.first_offset)).as_py()
+                yield Step.of(TableRows(rows.slice(0, count)))
+                held = [rows.slice(count)]
+                added_bytes = 0
+            held.append(self._read(block))
+            added_bytes += block.size
+        yield Step.of(TableRows(_merged(held)))
 
     def close(self) -> None:
         self._file.close()

@@ -14,7 +14,8 @@ from headwater._clients.read_options import ReadOptions
 from headwater._clients.types import ClusterLike, ClusterOrFiles, Position
 from headwater._copy import checkpoints
 from headwater._copy.checkpoints import Checkpoint
-from headwater._copy.checks import Check, Timestamps, check_schemas, settings_of
+from headwater._copy.checks import Check, Timestamps, check_schemas, check_size, settings_of
+from headwater._copy.merging import merged
 from headwater._copy.progress import CopyProgress
 from headwater._copy.sources import Records, Step, TopicRecords, raw_plan
 from headwater._copy.writer import Writer, open_producer
@@ -64,7 +65,8 @@ def copy(
         cluster: the Kafka cluster of `to`. If that topic does not exist, it gets as many partitions as the source.
         start, end, filter: the records to copy, as in `scan`.
         partitioner: chooses the partitions by key: "murmur2_random" as Java and Headwater do, or "consistent_random" as
-            librdkafka and confluent-kafka do. Default: each record keeps its partition.
+            librdkafka and confluent-kafka do. The source's partitions are then merged by timestamp. Default: each
+            record keeps its partition.
         new_timestamps: give the records the current time.
         source: where `topic` is: another cluster, a backup, or the data directory of a stopped broker as a `Path`.
             Default: `cluster`.
@@ -84,6 +86,8 @@ def copy(
     """
     check_topic_name("topic", topic, _EXAMPLE)
     check_topic_name("to", to, _EXAMPLE)
+    if to == checkpoints.TOPIC:
+        raise MisuseError(f"`{to}` stores the positions of copies", hint="choose another target")
     if partitioner not in (None, *_PARTITIONERS):
         problem = f"`partitioner` expects `murmur2_random` or `consistent_random`, got {partitioner!r}"
         raise MisuseError(problem, hint="they are those of Java and of librdkafka", arguments={"partitioner": None})
@@ -135,16 +139,19 @@ def copy(
         if source is not None:
             registries = SchemaComparison(topic, (origin, options), (cluster, ReadOptions(config=target.connection)))
             checks.append(partial(check_schemas, registries))
+        check_size(to, settings, partitions, partitioner, (step.rows for step in records.steps() if step.rows))
         keeps_partitions = partitioner is None and len(checkpoint.end) <= partitions
         writer = Writer(producer, name, to, keeps_partitions=keeps_partitions, keeps_timestamps=not new_timestamps)
-        return _transfer(_checked_steps(records, checks), writer, checkpoint, display)
+        is_merged = not keeps_partitions and len(checkpoint.end) > 1
+        steps = merged(records.steps_by_partition()) if is_merged else records.steps()
+        return _transfer(_checked(records, steps, checks), writer, checkpoint, display)
 
 
-def _checked_steps(records: Records, checks: list[Check]) -> Iterator[Step]:
+def _checked(records: Records, steps: Iterator[Step], checks: list[Check]) -> Iterator[Step]:
     for rows in records.preview() if checks else ():
         for check in checks:
             check(rows)
-    for step in records.steps():
+    for step in steps:
         if step.rows is not None:
             for check in checks:
                 check(step.rows)

@@ -21,16 +21,20 @@ _ROUND_OFFSETS = 2_000_000
 _TURN_OFFSETS_MIN = 10_000
 # How many offsets at each end of a partition are checked before the first record is sent.
 _SAMPLE_OFFSETS = 1_000
+# How much a merge reads ahead: in all partitions together, and at least in each.
+_AHEAD_BYTES = 32 << 20
+_AHEAD_BYTES_MIN = 256 << 10
 
 
 class Step(NamedTuple):
-    """Consecutive records of one partition, if there are any, and the offsets from which a copy continues after it."""
+    """The next records, if there are any, and the offsets from which a copy continues after them."""
 
     rows: TableRows | None
     position: dict[int, int]
 
     @staticmethod
     def of(rows: TableRows) -> Step:
+        """Returns the step of consecutive records of one partition."""
         span = span_of_records(rows)
         return Step(rows, {span[0]: span[1]}) if span else Step(None, {})
 
@@ -49,6 +53,9 @@ class Records(Protocol):
     def steps(self) -> Iterator[Step]:
         """Yields the pinned records, each partition in its order."""
 
+    def steps_by_partition(self) -> list[Iterator[Step]]:
+        """Returns the same records for a reader of all partitions at once, which are in ascending order."""
+
     def close(self) -> None: ...
 
 
@@ -56,6 +63,12 @@ def raw_plan(topic: str, cluster: Any, options: ReadOptions) -> Plan:
     """Checks the options, and returns their records with the `COLUMNS`. Reads nothing yet."""
     raw = replace(options, value_format="bytes", columns=COLUMNS, lake=None, catalog=None)
     return Plan(topic, cluster, raw, is_exact=True)
+
+
+def may_end_too_early(plan: Plan) -> bool:
+    """Returns whether a range has an end, and no start offset. A scan then skips deleted records without a word."""
+    start, end = plan.offset_limits
+    return start in (None, "earliest") and (plan.times[1] is not None or end not in (None, 0, "earliest", "latest"))
 
 
 class TopicRecords:
@@ -85,7 +98,7 @@ class TopicRecords:
         plan = self._plan
         warn_of_missing_records(plan)
         if not plan.losses:
-            accept(self._deleted_by_hand(), self._options.on_data_loss)
+            accept(self._deleted_by_hand() or self._deleted_before_end(), self._options.on_data_loss)
         ranges = plan.ranges
         read = plan.end_offsets
         last_records = {at: last for at, last in read.last_records.items() if read[at] == ranges[at][1]}
@@ -112,6 +125,25 @@ class TopicRecords:
             if later[at][0] == first
         ]
 
+    def _deleted_before_end(self) -> list[Loss]:
+        """Finds the partitions that have no record left before the end of the range."""
+        if not may_end_too_early(self._plan):
+            return []
+        _, end = self._plan.offset_limits
+        cut = {at: first for at, first in self._held.items() if first > 0}
+        ends = end if isinstance(end, Offsets) else dict.fromkeys(cut, end if isinstance(end, int) else 0)
+        gone = [at for at, first in cut.items() if 0 < ends.get(at, 0) <= first]
+        if cut and not gone and self._plan.times[1] is not None:
+            # One partition without such records may only have been idle, so they must be missing in all.
+            unfiltered = raw_plan(self._topic, self._cluster, replace(self._options, start=None, filter=None))
+            gone = [] if any(unfiltered.batches()) else list(cut)
+        return [
+            Loss(
+                "deleted", f"{self._topic}-{at}: the offsets before {cut[at]} were deleted, and the range has no others"
+            )
+            for at in gone
+        ]
+
     def preview(self) -> Iterator[TableRows]:
         ranges = self._plan.ranges.items()
         firsts = {at: (first, min(first + _SAMPLE_OFFSETS, end)) for at, (first, end) in ranges}
@@ -127,6 +159,29 @@ class TopicRecords:
             yield from map(Step.of, self._plan.narrow({at: (unread[at][0], ends[at]) for at in ends}).batches())
             yield Step(None, ends)
             unread = {at: (ends[at], end) for at, (_, end) in unread.items()}
+
+    def steps_by_partition(self) -> list[Iterator[Step]]:
+        ranges = self._plan.ranges
+        bytes_max = max(_AHEAD_BYTES // max(len(ranges), 1), _AHEAD_BYTES_MIN)
+        return [self._steps_of(at, *ranges[at], bytes_max) for at in sorted(ranges)]
+
+    def _steps_of(self, at: int, first: int, end: int, bytes_max: int) -> Iterator[Step]:
+        """Reads in short scans, because an open one for each partition would hold its threads and its buffers."""
+        length = _SAMPLE_OFFSETS
+        while first < end:
+            stop = min(first + min(length, _ROUND_OFFSETS), end)
+            steps = []
+            size = 0
+            for rows in self._plan.narrow({at: (first, stop)}).batches():
+                steps.append(Step.of(rows))
+                size += rows.nbytes
+                if size >= bytes_max and rows:
+                    stop = steps[-1].position[at]
+                    break
+            yield from steps
+            yield Step(None, {at: stop})
+            length = (stop - first) * min(bytes_max, 8 * size + 8) // (size + 1) + 1
+            first = stop
 
     def close(self) -> None:
         pass

@@ -6,6 +6,8 @@ leaves no aborted records, which consumers with `read_uncommitted` would see.
 
 from __future__ import annotations
 
+import re
+import shlex
 import signal
 import threading
 import time
@@ -24,6 +26,8 @@ _BYTES_MIN = 1 << 20
 _BYTES_MAX = 64 << 20
 _SECONDS = 1.0
 _CLOSE_SECONDS = 5
+# `send_arrow` counts the rows of its batch, and calls them sent although their transaction is then aborted.
+_ROW_COUNTS = re.compile(r"^row \d+: | \((nothing|the (\d+ )?rows? before it) (was|were) sent\)$")
 
 
 @contextmanager
@@ -60,7 +64,10 @@ class Writer:
             checkpoint = checkpoint.after(position, sum(map(len, batches)))
             began = time.monotonic()
             with _deferred_interrupts():
-                self._commit(batches, checkpoint)
+                try:
+                    self._commit(batches, checkpoint)
+                except HeadwaterError as error:
+                    raise self._explained(error) from None
                 self.has_committed = True
             if batches:
                 bytes_per_second = sum(rows.nbytes for rows in batches) / max(time.monotonic() - began, 1e-3)
@@ -72,6 +79,13 @@ class Writer:
         # A run that reports an interruption must be one that the next run continues.
         with suppress(KeyboardInterrupt), _deferred_interrupts():
             self._commit([], None)
+
+    def _explained(self, error: HeadwaterError) -> HeadwaterError:
+        message = _ROW_COUNTS.sub("", error.message)
+        if "max.request.size" not in message:
+            return error.reworded(message)
+        change = f"headwater config alter --topic {shlex.quote(self._topic)} -c max.message.bytes=BYTES"
+        return error.reworded(message, hint=f"a copy takes that limit from its target; raise it with `{change}`")
 
     def _transactions(self, steps: Iterable[Step]) -> Iterator[tuple[list[TableRows], dict[int, int]]]:
         batches: list[TableRows] = []

@@ -66,7 +66,9 @@ class Writer:
             with committing(table, after, encoding, first_day) as commit:
                 for file in outdated:
                     commit.rewrite([file])
+                earlier = self.progress.dead_letters
                 commit.append(self._good_rows(_batches(records, with_records=has_dead_letters), records, after))
+                commit.dead_letters = self.progress.dead_letters - earlier
         self._count(commit, before, after)
 
         warn_about_misfits(after, records, commit.bad_rows)

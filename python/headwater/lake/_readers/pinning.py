@@ -210,6 +210,12 @@ class _Pinning:
                     self._feed.accept([loss])
             elif loss.kind == "deleted" and loss.partition in firsts:
                 expired[loss.partition] = loss
+        if self._for_copy and selection.start.time_ms is not None and not selection.start.offsets:
+            # A scan only reports what a retention has deleted.
+            for at, first in firsts.items():
+                if self._starts.get(at, first) >= first:
+                    problem = f"{state.topic}-{at}: the offsets before {first} were deleted, and may be in the range"
+                    expired.setdefault(at, Loss("deleted", problem, at))
         since, _ = state.reading.times
         limit = selection.microseconds.start
         if not expired or (since is not None and since * 1000 <= limit):
@@ -264,6 +270,8 @@ class _Pinning:
         name = self._table.name
         if self._for_copy and state.reading.filter:
             self._lacks(f"the table `{name}` only has the records that match `{state.reading.filter}`")
+        if self._for_copy and Flaw.DEAD_LETTERS in state.flaws:
+            self._lacks(f"the table `{name}` lacks the records that its export has sent to the dead letters")
         since, until = state.reading.times
         if since is not None and _has_all_offsets(state, files):
             # No late record was left out, so the head has all earlier ones.

@@ -85,6 +85,11 @@ class TableSource(ProjectedSource):
         return self._view.columns
 
     @property
+    def lacks_beginning(self) -> bool:
+        """Whether the scan has no start, and neither the table nor the topic has the first records."""
+        return self._rows.lacks_beginning
+
+    @property
     def optional_columns(self) -> Sequence[str]:
         optional = (*OPTIONAL_COLUMNS, self.record.key, self.record.headers)
         return [name for name in self._fields.names if name in optional] + self._derived_columns

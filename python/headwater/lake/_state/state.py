@@ -157,6 +157,8 @@ class Flaw(Enum):
     REPEATED_OFFSETS = "repeated_offsets"
     # A row has null for a value that cannot be decoded, or does not fit its column.
     BAD_ROWS = "bad_rows"
+    # Records went to the dead letters instead of the table. The user has asked for that, so only a copy reports it.
+    DEAD_LETTERS = "dead_letters"
     # A `variant` has a string such as "80", which the files cannot tell from another value.
     LOOKALIKES = "ambiguous_strings"
 

@@ -73,6 +73,8 @@ class Commit:
         self.expired_rows = 0
         # The number of new rows with a bad key or value.
         self.bad_rows = 0
+        # The number of records that went to the dead letters instead.
+        self.dead_letters = 0
         self._has_lookalikes = Flaw.LOOKALIKES in state.flaws
         self._file_bytes_max = SMALL_BYTES_MAX if state.current else FILE_BYTES_MAX
         self._first_day = first_day
@@ -139,6 +141,8 @@ class Commit:
             state = state.with_flaw(Flaw.DELETED_ROWS)
         if self.bad_rows:
             state = state.with_flaw(Flaw.BAD_ROWS)
+        if self.dead_letters:
+            state = state.with_flaw(Flaw.DEAD_LETTERS)
         if self._has_lookalikes:
             state = state.with_flaw(Flaw.LOOKALIKES)
         return state

@@ -1,12 +1,14 @@
 //! Batches of undecoded records on their way to another topic, and what must be checked before they are sent.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::{Int32Type, Int64Type, TimestampMillisecondType};
 use arrow_array::{Array, BinaryArray, BooleanArray, ListArray, RecordBatch};
 use arrow_schema::ArrowError;
+use headwater_client::partitioner::Partitioner;
 use headwater_registry::SchemaId;
 
 use crate::formats::framing::{SchemaHeader, plausible_schema_id};
@@ -59,6 +61,53 @@ impl<'a> Originals<'a> {
     /// Returns the smallest timestamp, in ms.
     pub fn oldest_ms(&self) -> Option<i64> {
         self.timestamps.iter().copied().min()
+    }
+
+    /// Returns the bytes of keys, values and headers that each of `count` partitions (at least one) gets.
+    ///
+    /// Without a partitioner, the records keep their partitions. Those that any partition may get count evenly.
+    pub fn bytes_by_partition(&self, partitioner: Option<Partitioner>, count: usize) -> Vec<usize> {
+        let mut sizes = vec![0; count];
+        let mut spread = 0;
+        for (row, own) in self.partitions.iter().enumerate() {
+            let [key, value] = self.parts.map(|column| bytes_at(column, row));
+            let headers = headers_at(self.headers, row).flat_map(|(name, value)| [Some(name), value]);
+            let size: usize = [key, value].into_iter().chain(headers).flatten().map(<[u8]>::len).sum();
+            let partition = match partitioner {
+                Some(partitioner) => key.and_then(|key| partitioner.partition(key, count)),
+                None => Some(*own),
+            };
+            match partition.and_then(|partition| sizes.get_mut(partition as usize)) {
+                Some(total) => *total += size,
+                None => spread += size,
+            }
+        }
+        sizes.into_iter().map(|size| size + spread / count).collect()
+    }
+
+    /// Merges batches by their timestamps until one of them ends, and keeps the order within each.
+    ///
+    /// Also returns how many records it has taken from each. Of equal timestamps, the earlier batch comes first.
+    ///
+    /// # Errors
+    /// There is no batch, or their columns differ.
+    pub fn merge(batches: &[Self]) -> Result<(RecordBatch, Vec<usize>), ArrowError> {
+        if batches.is_empty() {
+            return Err(ArrowError::InvalidArgumentError("expected a batch to merge".to_owned()));
+        }
+        let head =
+            |index: usize, row: usize| batches[index].timestamps.get(row).map(|ms| Reverse((*ms, index)));
+        let mut heads: BinaryHeap<_> = (0..batches.len()).filter_map(|index| head(index, 0)).collect();
+        let mut taken = vec![0; batches.len()];
+        let mut order = Vec::new();
+        while let Some(Reverse((_, index))) = heads.pop() {
+            order.push((index, taken[index]));
+            taken[index] += 1;
+            let Some(next) = head(index, taken[index]) else { break };
+            heads.push(next);
+        }
+        let whole: Vec<&RecordBatch> = batches.iter().map(|records| records.batch).collect();
+        Ok((arrow_select::interleave::interleave_record_batch(&whole, &order)?, taken))
     }
 
     /// Returns the records that a selector accepts. Blocking.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use headwater_arrow::send::originals::Originals;
 use headwater_arrow::{DecodeError, RegistryFailure, ScanError, Schemas};
+use headwater_client::partitioner::Partitioner;
 use headwater_env::sync::Mutex;
 use headwater_registry::SchemaId;
 use pyo3::prelude::*;
@@ -24,6 +25,26 @@ fn originals(rows: &TableRows) -> PyResult<Originals<'_>> {
 pub(crate) fn span_of_records(rows: &TableRows) -> PyResult<Option<(i32, i64, i64)>> {
     let records = originals(rows)?;
     Ok(records.end().zip(records.oldest_ms()).map(|((partition, end), oldest)| (partition, end, oldest)))
+}
+
+#[pyfunction]
+pub(crate) fn bytes_by_partition(rows: &TableRows, partitioner: &str, count: usize) -> PyResult<Vec<usize>> {
+    let known = [Partitioner::Murmur2Random, Partitioner::ConsistentRandom];
+    let partitioner = known.into_iter().find(|each| each.name() == partitioner);
+    Ok(originals(rows)?.bytes_by_partition(partitioner, count))
+}
+
+/// The records of a batch that were merged, and those that are left.
+type Split = (TableRows, TableRows);
+
+#[pyfunction]
+pub(crate) fn merge_records(batches: Vec<PyRef<'_, TableRows>>) -> PyResult<(TableRows, Vec<Split>)> {
+    let records = batches.iter().map(|rows| originals(rows)).collect::<PyResult<Vec<_>>>()?;
+    let (merged, taken) = Originals::merge(&records).map_err(|error| arrow_error(&error))?;
+    let splits = batches.iter().zip(taken).map(|(rows, count)| {
+        (TableRows(rows.0.slice(0, count)), TableRows(rows.0.slice(count, rows.0.num_rows() - count)))
+    });
+    Ok((TableRows(merged), splits.collect()))
 }
 
 #[pyfunction]
