@@ -182,11 +182,73 @@ def test_a_value_in_place_of_its_object(directory: Lake) -> None:
     assert directory.column() == [0, 2]
 
 
-def test_the_name_of_a_folder_goes_with_its_rows(local: Lake, caplog: pytest.LogCaptureFixture) -> None:
+def test_the_name_of_a_folder_goes_with_its_rows(local: Lake) -> None:
     local.send([ANN, BOB])
     local.export(partition_by="email")
-    done = lake.erase(local.to, OF_ANN, purge=True)
-    assert (done.rows, local.column()) == (1, [1])
-    is_delta = lake.describe_table(local.to).format == "delta"
-    assert done.has_history == is_delta == ("keeps the names of the erased folders" in caplog.text)
-    assert (b"ann%40" in stored_bytes(local.to) or EMAIL.encode() in stored_bytes(local.to)) == is_delta
+    assert lake.erase(local.to, OF_ANN).rows == 1
+    local.send([BOB, {"email": "eve"}, {}])
+    local.export()
+    # The second purge finds the checkpoint of the first one.
+    for condition, name in [(OF_ANN, b"ann%"), ("email = eve", b"=eve/")]:
+        assert not lake.erase(local.to, condition, purge=True).has_history
+        assert name not in stored_bytes(local.to)
+    assert EMAIL.encode() not in stored_bytes(local.to)
+    local.send([BOB])
+    assert local.export().records == 1
+    assert local.column() == [1, 2, 4, 5]
+
+
+def test_a_field_in_another_case(directory: Lake) -> None:
+    directory.send([ANN, BOB, {"Email": EMAIL}, BOB | {"Email": EMAIL}, {"to": BOB}, {"to": {"EMAIL": EMAIL}}])
+    directory.export()
+    assert lake.erase(directory.to, OF_ANN).rows == 2
+    assert lake.erase(directory.to, f"to.{OF_ANN}").rows == 1
+    assert directory.column() == [1, 3, 4]
+
+
+def test_a_bad_row_with_another_shape(directory: Lake) -> None:
+    directory.send([BOB])
+    directory.export(bad_rows="column")
+    directory.send([{"email": {"work": EMAIL}}, {"n": "x", "Email": EMAIL}, {"email": {"work": 1}, "from": EMAIL}])
+    send_text(directory, f'{{"email": ["a", "{EMAIL}"', "error 1 of 5")
+    directory.export()
+    assert lake.erase(directory.to, "__offset = 1", dry_run=True).rows == 2
+    assert lake.erase(directory.to, f"__offset >= 1 and {OF_ANN}", dry_run=True).rows == 2
+    assert lake.erase(directory.to, OF_ANN).rows == 3
+    assert sorted(directory.read()["__offset"].to_pylist()) == [0, 1, 3]
+
+
+def test_raw_bytes_without_the_field_match_no_negation(new_lake: Callable[..., Lake]) -> None:
+    def count(table: Lake, condition: str) -> int:
+        return lake.erase(table.to, condition, dry_run=True).rows
+
+    events = new_lake()
+    source = {"connector": "postgresql", "ts_ms": 1}
+    send_text(events, *(json.dumps({"before": None, "after": row, "op": "c", "source": source}) for row in (ANN, BOB)))
+    events.export(original_values=True)
+    counts = {f"email != {EMAIL}": 1, "email = null": 0, "__offset != 0": 1, f"after.{OF_ANN}": 1}
+    assert {text: count(events, text) for text in counts} == counts
+
+    plain = new_lake()
+    plain.send([ANN, BOB])
+    plain.export(original_values=True)
+    with pytest.raises(MisuseError, match="no column `emial`"):
+        count(plain, f"emial = {EMAIL}")
+
+    raw = new_lake()
+    send_text(raw, json.dumps(ANN), json.dumps(BOB), "text")
+    raw.export(value_format="bytes")
+    with pytest.raises(MisuseError, match="would erase all rows"):
+        count(raw, f"emial != {EMAIL}")
+    assert count(raw, f"email != {EMAIL} and email != null") == 1
+
+
+def test_a_stored_error_has_no_value(directory: Lake, tmp_path: Path) -> None:
+    directory.send([ANN])
+    export = ["export", f"{directory.topic}*", "--to", str(tmp_path / "all"), "-b", directory.target]
+    command(*export, "--partition-by", "email")
+    directory.send([{"email": EMAIL.upper()}])
+    assert command(*export, check=False).returncode
+    assert "cannot tell its values" in lake.status(tmp_path / "all", directory.target)[0].error
+    lake.erase(tmp_path / "all" / directory.topic, OF_ANN)
+    assert EMAIL.encode() not in stored_bytes(tmp_path / "all").lower()

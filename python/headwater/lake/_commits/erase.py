@@ -83,9 +83,6 @@ def erase(
                 prune(opened)
                 found = _erase_and_purge(opened, eraser) if purge else eraser.erase()
             has_history = opened.lists_files and (dry_run or not purge)
-            if opened.format == "delta" and not has_history and eraser.has_emptied_folder(found):
-                log.warning("the log of the table keeps the names of the erased folders until its entries expire")
-                has_history = True
             return Erasure(sum(found.values()), len(found), has_history)
 
     return watched("erase", erase_all, log)
@@ -132,12 +129,12 @@ class _Eraser:
     def erase(self, *, always: bool = False) -> dict[DataFile, int]:
         """Deletes the matching rows. With `always`, it commits even if there are none."""
         found = self._table.change_newest(lambda: self._commit(always=always))
-        if self.has_emptied_folder(found):
+        if self._has_emptied_folder(found):
             # A version names the files that it has removed, and the name of a folder is a value of its rows.
             found |= self._table.change_newest(lambda: self._commit(always=True))
         return found
 
-    def has_emptied_folder(self, found: Mapping[DataFile, int]) -> bool:
+    def _has_emptied_folder(self, found: Mapping[DataFile, int]) -> bool:
         folders = {file.folder for file in found} - {file.folder for file in self._table.files()}
         return bool(folders and self._state.partitioning.levels)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from contextlib import suppress
 
@@ -10,10 +11,13 @@ from headwater.lake._records.bad_records import without_values
 from headwater.lake._state.failure import Failure
 from headwater.lake._tables.table import Table
 
+# Messages have names in backticks, and values in quotes. No erasure would find a value in a stored message.
+_QUOTED = re.compile(r"""(?<= )(?:'.*'|".*")""")
+
 
 def note_failure(table: Table, topic: str, error: HeadwaterError | None) -> None:
     """Stores an error, or removes it. That is only a report, so it is left out if the table cannot be written."""
-    message = without_values(error.message) if error else None
+    message = _QUOTED.sub("…", without_values(error.message)) if error else None
     with suppress(HeadwaterError, OSError):
         if error:
             table.refresh()

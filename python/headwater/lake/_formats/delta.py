@@ -44,7 +44,16 @@ from headwater.lake._formats.delta_actions import (
     packed_record,
     unpacked_record,
 )
-from headwater.lake._formats.delta_log import LOG, LOG_FILE, entry_path, expired_files, since_checkpoint
+from headwater.lake._formats.delta_log import (
+    DOWNLOADS_MAX,
+    LOG,
+    LOG_FILE,
+    entry_path,
+    expired_files,
+    replace_files,
+    since_checkpoint,
+    without_files,
+)
 from headwater.lake._formats.layout import HAS_DELETES, PartitionField, SharedTable
 from headwater.lake._formats.partitioner import SharedPartitioner
 from headwater.lake._messages import log
@@ -69,7 +78,6 @@ from headwater.lake._tables.table import (
 deltalake = require("deltalake", "delta")
 
 CHECKPOINT_COMMITS = 100
-DOWNLOADS_MAX = 8
 ENGINE = "headwater/"
 PARQUET = {"provider": "parquet", "options": {}}
 # A `txn` whose version is the number of rows after the last export.
@@ -370,6 +378,25 @@ class DeltaTable(SharedTable):
         # Whether `vacuum` decodes the paths of the log depends on its version.
         paths = {*removed, *map(unquote, removed)} & self.store.paths()
         self.store.delete_all(paths - set(map(self.path_in_store, self.entries())))
+        if self.metadata["partitionColumns"]:
+            self._forget_partitions()
+
+    def _forget_partitions(self) -> None:
+        """Removes the partitions that no longer exist from the log, because their names are values of deleted rows."""
+        files = self.entries()
+        paths = set(map(self.path_in_store, files))
+        partitions = {
+            frozenset((name, value_text(value)) for name, value in self._known_values(file).items()) for file in files
+        }
+
+        def is_gone(file: Action) -> bool:
+            values = frozenset((name, text) for name, text in dict(file.get("partitionValues") or {}).items() if text)
+            return values not in partitions and unquote(file["path"]) not in paths
+
+        if without_files(self.store, self._version, is_gone):
+            # New readers then start at a checkpoint, and do not read entries while they change.
+            self._checkpoint()
+            replace_files(self.store, without_files(self.store, self._version, is_gone))
 
     def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
         paths = self.store.paths()

@@ -5,12 +5,18 @@ from __future__ import annotations
 import json
 import re
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.parquet as pq
 
 from headwater.lake._stores.store import Store
 
 LOG = "_delta_log"
+DOWNLOADS_MAX = 8
 # The entries and the checkpoints in it.
 LOG_FILE = re.compile(r"[0-9]{20}\.(json|checkpoint(\.[0-9]+\.[0-9]+)?\.parquet)")
 # Spark also writes a checksum for each version.
@@ -50,6 +56,49 @@ def expired_files(store: Store, properties: Mapping[str, str], now_ms: int) -> l
             break
         first_kept = version
     return [f"{LOG}/{name}" for name in names if int(name[:20]) < first_kept]
+
+
+def without_files(store: Store, version: int, is_gone: Callable[[dict[str, Any]], bool]) -> dict[str, bytes]:
+    """Returns the path and the new content of each file of the log up to a version that names such a data file."""
+
+    def is_kept(action: dict[str, Any]) -> bool:
+        file = action.get("add") or action.get("remove") or action.get("cdc")
+        return not (file and is_gone(file))
+
+    def rewritten(name: str) -> bytes | None:
+        content = store.read(f"{LOG}/{name}")
+        if content is None:
+            return None
+        if name.endswith(".json"):
+            lines = [line for line in content.splitlines() if line]
+            kept = [line for line in lines if is_kept(json.loads(line))]
+            # An entry must not be empty.
+            return None if kept == lines else b"\n".join(kept or [b'{"commitInfo": {}}']) + b"\n"
+        actions = pq.read_table(pa.BufferReader(content))
+        mask = list(map(is_kept, actions.select(["add", "remove"]).to_pylist()))
+        if all(mask):
+            return None
+        output = pa.BufferOutputStream()
+        pq.write_table(actions.filter(mask), output)
+        return bytes(output.getvalue())
+
+    names = [name for name in store.names(LOG, "0") if LOG_FILE.fullmatch(name) and int(name[:20]) <= version]
+    with ThreadPoolExecutor(DOWNLOADS_MAX) as pool:
+        contents = zip(names, pool.map(rewritten, names), strict=True)
+        return {f"{LOG}/{name}": content for name, content in contents if content}
+
+
+def replace_files(store: Store, contents: Mapping[str, bytes]) -> None:
+    """Stores the result of `without_files`.
+
+    Deleting the entries instead would let a slow writer commit one of their versions again, which no reader would see.
+    """
+    # These optional files describe the old contents.
+    checksums = [f"{LOG}/{name}" for name in store.names(LOG, "0") if _CHECKSUM_FILE.fullmatch(name)]
+    store.delete_all([*checksums, f"{LOG}/_last_checkpoint"])
+    # In this order, no version has the `add` of a file without its `remove`.
+    for path in sorted(contents):
+        store.write(path, contents[path])
 
 
 def _checkpoints(names: list[str]) -> list[int]:
