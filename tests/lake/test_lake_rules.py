@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hmac
+import json
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -214,3 +215,52 @@ def test_a_dropped_parent_takes_its_selected_fields_along(new_lake: Callable[...
     table.export(drop="to")
     lake.erase(table.to, "n = 7", purge=True)
     assert EMAIL.encode() not in stored_bytes(table.to)
+
+
+@pytest.mark.parametrize(
+    ("record", "options", "column"),
+    [
+        ({"key": EMAIL}, {"hash": "to.email"}, "__key"),
+        ({"key": f"user:{EMAIL}"}, {"drop": "items"}, "__key"),
+        ({"key": f'{{"email": "{EMAIL}"}}'}, {"drop": "email", "key_format": "json"}, "__key"),
+        ({"key": EMAIL}, {"hash": "email", "current_state": True}, "__key"),
+        ({"headers": {"user": EMAIL}}, {"drop": "items.email"}, "__headers"),
+    ],
+)
+def test_a_copy_in_the_key_or_a_header_stops_the_table(
+    directory: Lake, record: dict[str, Any], options: dict[str, Any], column: str
+) -> None:
+    with headwater.Producer(directory.target) as producer:
+        producer.produce(directory.topic, json.dumps(ORDER), partition=0, **record)
+    with pytest.raises(MisuseError, match=f"would still have the values of .* in `{column}`"):
+        directory.export(**options)
+    assert EMAIL.encode() not in stored_bytes(directory.to)
+    assert directory.export(**options, columns=["__fields", column]).records == 1
+
+
+def test_a_short_value_is_only_a_copy_if_all_are(directory: Lake) -> None:
+    with headwater.Producer(directory.target) as producer:
+        for n in range(12):
+            producer.produce(directory.topic, {"user": n, "count": n % 3}, key=str(n), partition=0)
+    with pytest.raises(MisuseError, match="values of `user` in `__key`"):
+        directory.export(hash="user")
+    assert directory.export(drop="count").records == 12
+
+
+def test_another_case_does_not_escape_a_rule(directory: Lake) -> None:
+    directory.send([{"n": 1, "to": {"zip": 1, "email": EMAIL}}])
+    directory.export(drop="to.email")
+    directory.send([{"n": 2, "to": {"Email": EMAIL}}])
+    with pytest.raises(MisuseError, match=r"also have `to\.Email`"):
+        directory.export()
+    assert directory.export(drop="to.Email").records == 1
+    assert EMAIL.encode() not in stored_bytes(directory.to)
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+def test_rules_beside_a_nested_variant(directory: Lake) -> None:
+    directory.send([{"to": {"email": email, "zip": zip}} for email, zip in [(EMAIL, 1), ([EMAIL], {"a": 1})]])
+    with pytest.raises(MisuseError, match=r"cannot reach inside"):
+        directory.export(drop="to.zip.a")
+    directory.export(drop="to.email")
+    assert directory.column("to") == [{"zip": "1"}, {"zip": '{"a":1}'}]

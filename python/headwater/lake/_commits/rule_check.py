@@ -12,6 +12,7 @@ from headwater.errors import HeadwaterError, MisuseError
 from headwater.lake._commits.transfer import Transfer
 from headwater.lake._records.columns import field_paths
 from headwater.lake._rule_options import Rule
+from headwater.lake._state.rules import unreachable_error
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import SLOW_SECONDS
 
@@ -22,6 +23,7 @@ def check_rules(rules: Sequence[Rule], transfers: Sequence[Transfer]) -> None:
     for rule in unseen:
         if not any(rule.applies_to(each.topic) for each in transfers):
             raise _error(rule, f"the export has no topic that matches `{rule.topics}`")
+    seen: dict[Rule, set[str]] = {rule: set() for rule in unseen}
     # A later run finds its rules in the tables, and need not read a topic.
     for find in (_in_table, _in_topic):
         for transfer in transfers:
@@ -29,12 +31,15 @@ def check_rules(rules: Sequence[Rule], transfers: Sequence[Transfer]) -> None:
             try:
                 for rule, found in find(transfer, open_rules) if open_rules else ():
                     unseen[rule] -= found
+                    seen[rule] |= found
             except HeadwaterError as error:
                 # The round of one of many topics reports its error.
                 if error.retriable or not transfer.settings.is_one_of_many:
                     raise
     for rule, fields in unseen.items():
         if fields:
+            if parents := [path[:-1] for path in seen[rule] if path.endswith(".") and min(fields).startswith(path)]:
+                raise unreachable_error(min(parents))
             raise _error(rule, f"no record of its topics has the field `{min(fields)}`")
 
 
@@ -60,7 +65,7 @@ def _in_topic(transfer: Transfer, rules: list[Rule]) -> Iterator[tuple[Rule, set
     read = transfer.settings.read
     options = state.reading.applied_to(read) if state and state.reading.has_had_rows else read
     options = replace(options, columns=None, filter=None, start=None, current_state=None, bad_rows="column")
-    found: dict[str, set[str]] = {}
+    found: dict[str, TableColumns] = {}
     for rule in rules:
         # A filter tests a change event as it is.
         envelope = "none" if rule.option == "filter" else options.envelope
@@ -71,8 +76,10 @@ def _in_topic(transfer: Transfer, rules: list[Rule]) -> Iterator[tuple[Rule, set
                 interruptible(),
                 waiting(f"the fields of `{transfer.topic}`", after=6 * SLOW_SECONDS),
             ):
-                found[envelope] = field_paths(TableColumns(plan))
-        yield rule, found[envelope]
+                found[envelope] = TableColumns(plan)
+        # A final dot marks a field that may have others inside, although they are not columns.
+        closed = [".".join(path) for path, type in found[envelope].types().items() if type in ("variant", "map")]
+        yield rule, field_paths(found[envelope]) | {f"{path}." for path in closed}
 
 
 def _error(rule: Rule, problem: str) -> MisuseError:

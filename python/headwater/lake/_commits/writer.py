@@ -135,6 +135,11 @@ class Writer:
             self.progress = replace(
                 done, uncommitted=done.uncommitted + len(rows), dead_letters=done.dead_letters + len(bad)
             )
+            if rows and state.reading.rules:
+                # Only rules need pyarrow.
+                from headwater.lake._records.copies import check_no_copies
+
+                check_no_copies(rows, state)
             if rows:
                 yield apply_rules(rows, state.reading.rules)
 

@@ -187,12 +187,26 @@ def _check_rules(state: State, table: TableSchema, fields: TableColumns) -> None
     )
     if needed := [name for name in identity if any(covers(name, rule) for rule in rules.paths)]:
         raise MisuseError(f"`drop` and `hash` do not apply to `{needed[0]}`", arguments=arguments)
+    _check_spellings(state, fields)
     stored = table.state
     if stored and stored.reading.has_had_rows:
         new = rules.hashed - stored.reading.rules.hashed
         if clear := [rule for rule in new if any(covers(rule, path) for path in field_paths(state.fields))]:
             hint = "`drop` it, or export to a new table"
             raise MisuseError(f"the table already has `{min(clear)}` without a hash", hint=hint, arguments=arguments)
+
+
+def _check_spellings(state: State, fields: TableColumns) -> None:
+    """Rejects a new field that only escapes a rule by its case, unless the user has named it."""
+    rules = state.reading.rules.paths
+    for path in sorted(field_paths(fields) - field_paths(state.fields) - {*(state.reading.columns or ())}):
+        similar = [rule for rule in rules if rule.casefold() == path.casefold()]
+        if similar and not any(covers(rule, path) for rule in rules):
+            raise MisuseError(
+                f"the records also have `{path}`, to which the rule for `{min(similar)}` does not apply",
+                hint="add it to `drop` or `hash`; to store it, name it in `columns`",
+                arguments=dict.fromkeys(["drop", "hash", "columns"]),
+            )
 
 
 def _inference_after(state: State, found: RecordTypes) -> Inference | None:

@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 
 from headwater._headwater import TableColumns, TableRows
 from headwater.errors import MisuseError
-from headwater.lake._state.rules import Rules, covers, digest
+from headwater.lake._state.rules import Rules, covers, digest, unreachable_error
 
 # Stands for a value that a change event leaves unchanged. The current state replaces it with the stored hash.
 PLACEHOLDER = "__debezium_unavailable_value"
@@ -46,7 +46,9 @@ def overlaid_columns(columns: TableColumns, changed: TableColumns) -> TableColum
 
 
 def _no_rows(columns: TableColumns) -> TableRows:
-    return TableRows(pa.RecordBatch.from_pylist([], pa.schema(columns)))
+    schema = pa.schema(columns)
+    # Unlike a conversion of `[]`, this can create a nested `variant`.
+    return TableRows(pa.record_batch([pa.nulls(0, field.type) for field in schema], schema=schema))
 
 
 def _members(fields: Any, arrays: list[pa.Array], parent: str, rules: Rules) -> dict[pa.Field, pa.Array]:
@@ -81,11 +83,7 @@ def _values(array: pa.Array, path: str, rules: Rules) -> pa.Array | None:
     if any(covers(rule, path) for rule in rules.hashed):
         return _hashed(array, path, rules)
     if _may_have_fields(array):
-        raise MisuseError(
-            f"`{path}` has objects whose fields are not columns, so a rule cannot reach inside it",
-            hint=f"drop all of `{path}`, or name its fields as a `struct` in `value_schema`",
-            arguments={"value_schema": None},
-        )
+        raise unreachable_error(path)
     return array
 
 

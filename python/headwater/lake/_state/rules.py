@@ -75,6 +75,14 @@ def fingerprint_of(secret: bytes) -> str:
     return digest(secret, b"\xffheadwater fingerprint")[:16]
 
 
+def unreachable_error(path: str) -> MisuseError:
+    return MisuseError(
+        f"`{path}` has objects whose fields are not columns, so a rule cannot reach inside it",
+        hint=f"drop all of `{path}`, or name its fields as a `struct` in `value_schema`",
+        arguments={"value_schema": None},
+    )
+
+
 def _other_secret_error() -> MisuseError:
     return MisuseError(
         f"the table was hashed with another secret than that in `{SECRET_VARIABLE}`",
