@@ -59,6 +59,30 @@ def test_a_raw_scan_selects_records(target, mixed, options, expected):
     assert offsets(mixed, target, **options) == expected
 
 
+def test_texts_that_are_the_same_number_are_not_equal(broker, topic):
+    texts = ["0E0", "0E8", "0", "12e345", "99e999", "1" * 40, "1" * 39 + "2", "1.1", "1.10"]
+    with headwater.Producer(broker) as producer:
+        for text in texts:
+            producer.produce(topic, {"id": text}, key=text, partition=0)
+    for offset, text in enumerate(texts):
+        assert offsets(topic, broker, filter=f"id = {text}") == [offset]
+        assert offsets(topic, broker, filter=f'__key = "{text}"') == [offset]
+        assert offsets(topic, broker, filter=f"__key = {text}") == ([7, 8] if "." in text else [offset])
+    assert len(offsets(topic, broker, filter="id != 0E0")) == len(texts) - 1
+    assert offsets(topic, broker, filter="id > 1 and id < 2") == [7, 8]
+
+
+@pytest.mark.parametrize("text", ["city = New York", "n = 1 or n = 2"])
+def test_text_after_a_condition_is_named(broker, mixed, text):
+    with pytest.raises(MisuseError, match=r"(York|or n = 2)` after a complete condition"):
+        offsets(mixed, broker, filter=text)
+
+
+def test_a_bad_number_is_not_called_bad_json(broker, mixed):
+    with pytest.warns(RuntimeWarning, match="records that cannot be decoded: 1"):
+        headwater.scan(mixed, broker, value_format="short", filter="__key = cy").to_arrow()
+
+
 def test_a_pickled_scan_and_a_query_keep_the_filter(broker, mixed):
     scan = headwater.scan(mixed, broker.bootstrap_servers, filter="kind = click")
     assert pickle.loads(pickle.dumps(scan)).to_arrow()["page"].to_pylist() == ["/ann"]

@@ -331,7 +331,7 @@ impl TableOptions {
         let is_plain =
             !self.decoding.uses_registry() && key.is_none() && !envelope.is_some_and(Envelope::is_opened);
         let bad = (inferred.bad > 0 && self.bad_rows.is_none()).then(|| {
-            let what = if is_plain {
+            let what = if is_plain && self.decoding.value.format.has_fields() {
                 "values that are not valid JSON objects"
             } else {
                 "records that cannot be decoded"

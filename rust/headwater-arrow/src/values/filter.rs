@@ -64,7 +64,11 @@ impl FromStr for FieldFilter {
             match rest.split_once(char::is_whitespace) {
                 Some((and, next)) if and.eq_ignore_ascii_case("and") => rest = next,
                 _ if rest.is_empty() => return Ok(Self(conditions)),
-                _ => return Err(expected("`and` and a condition", rest)),
+                _ => {
+                    return Err(format!("has `{rest:.40}` after a complete condition").with_hint(
+                        "only `and` can join conditions, and a text with spaces needs quotes: `city = \"New York\"`",
+                    ));
+                }
             }
         }
     }
@@ -132,7 +136,10 @@ impl FieldFilter {
                     condition.holds(root, path)
                 }
                 (_, Some(plain)) if path.is_empty() => {
-                    Some(condition.compare(&String::from_utf8_lossy(plain), true))
+                    let text = String::from_utf8_lossy(plain);
+                    let are_numbers =
+                        !condition.is_quoted && is_decimal(&text) && is_decimal(&condition.operand);
+                    Some(condition.compare(&text, !are_numbers))
                 }
                 _ => None,
             };
@@ -195,13 +202,15 @@ impl Condition {
         let order = match operand {
             _ if is_string && let Some(order) = compare_times(own, operand) => Some(order),
             _ if self.is_quoted => Some(own.cmp(operand)),
+            "null" if is_string => None,
+            // The versions `1.1` and `1.10` differ, although they are the same number.
+            _ if is_string && is_equality => Some(own.cmp(operand)),
             _ if is_number(operand.as_bytes()) => compare_numbers(own, operand),
             // Spellings that JSON does not have, such as `.5` and Python's `True`.
             _ if !is_string && operand.parse::<f64>().is_ok_and(f64::is_finite) => {
                 own.parse::<f64>().ok().and_then(|own| own.partial_cmp(&operand.parse::<f64>().ok()?))
             }
             _ if !is_string && is_equality && own.eq_ignore_ascii_case(operand) => Some(Ordering::Equal),
-            "null" if is_string => None,
             _ => (is_string || is_equality).then(|| own.cmp(operand)),
         };
         order.is_some_and(|order| match order {
@@ -210,6 +219,11 @@ impl Condition {
             Ordering::Greater => self.operator.starts_with('>'),
         })
     }
+}
+
+/// Returns whether a plain key or value is a number. With an exponent it is more often an id, such as `12e345`.
+fn is_decimal(text: &str) -> bool {
+    is_number(text.as_bytes()) && !text.contains(['e', 'E'])
 }
 
 /// Compares two times of ISO 8601 as instants, because their texts can have different zones and precisions.
@@ -226,6 +240,9 @@ fn compare_numbers(one: &str, other: &str) -> Option<Ordering> {
     }
     match (integer::<i128>(one.as_bytes()), integer::<i128>(other.as_bytes())) {
         (Some(one), Some(other)) => Some(one.cmp(&other)),
+        _ if [one, other].iter().all(|text| text.bytes().all(|byte| byte.is_ascii_digit())) => {
+            Some((one.len(), one).cmp(&(other.len(), other)))
+        }
         _ => one.parse::<f64>().ok()?.partial_cmp(&other.parse().ok()?),
     }
 }

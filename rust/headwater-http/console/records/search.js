@@ -36,9 +36,12 @@ async function extend(page, topic, selection, signal) {
   };
 }
 
-function NoRecords({ complete, search }) {
+function NoRecords({ complete, search, filter }) {
   if (!complete) return html`<${Empty} title="No records found so far">A part of the range has not been read.<//>`;
-  if (search) return html`<${Empty} title="No matching records">No record in this range matches the search.<//>`;
+  if (search || filter) {
+    const advice = filter ? " In a filter, upper and lower case differ, except in the text after ~." : "";
+    return html`<${Empty} title="No matching records">No record in this range matches the search.${advice}<//>`;
+  }
   return html`<${Empty} title="No records">Produce a record, or choose another start.<//>`;
 }
 
@@ -75,7 +78,8 @@ export function Search({ topic, selection, asColumns, shown }) {
     <${Warnings} texts=${page.warnings} />
     ${records.length
       ? html`<${RecordList} records=${records} topicId=${page.topic_id} asColumns=${asColumns} />`
-      : !busy && !error && html`<${NoRecords} complete=${complete} search=${isSearch} />`}
+      : !busy && !error && html`<${NoRecords} complete=${complete} search=${selection.search}
+        filter=${selection.filter} />`}
     ${busy && html`<${Loading}>Reading…<button onClick=${page.stop}>Stop</button><//>`}
     <${Pager} previous=${knowsPrevious ? "Previous" : "First"} onPrevious=${from && onPrevious}
       onNext=${!busy && !complete && page.next && (() => turn(pageNumber + 1, page.next))}>
