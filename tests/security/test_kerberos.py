@@ -195,6 +195,8 @@ def test_a_wrong_clock(kafka, realm, alice, cache, *, shift, message):
         ({"sasl.kerberos.keytab": "missing.keytab"}, r"cannot read the keytab `.*missing\.keytab`: No such file"),
         ({"sasl.jaas.config": f"{MODULE} useKeyTab=true;"}, "add the option `keyTab`"),
         ({"sasl.jaas.config": f"{MODULE} serviceName=a;", "sasl.kerberos.service.name": "b"}, "both `sasl.kerberos"),
+        ({"sasl.jaas.config": f"{MODULE} keyTab=a;"}, "add `useKeyTab=true`"),
+        ({"sasl.kerberos.service.name": f"kafka/localhost@{REALM}"}, "only its first part"),
         ({"sasl.jaas.config": "PlainLoginModule required;"}, "use Krb5LoginModule"),
         ({"sasl.username": "alice", "sasl.password": "hunter2"}, "`sasl.password` does not fit"),
     ],

@@ -67,9 +67,16 @@ impl KerberosLogin {
         for option in WITHOUT_EFFECT {
             settings.take(&format!("jaas.{option}"));
         }
-        let uses_keytab = settings.flag("jaas.useKeyTab")? == Some(true);
-        // Java ignores `keyTab` without that flag.
-        let of_module = if uses_keytab { settings.take("jaas.keyTab") } else { None };
+        let flag = settings.flag("jaas.useKeyTab")?;
+        let uses_keytab = flag == Some(true);
+        let of_module = settings.take("jaas.keyTab");
+        // Java would ignore the keytab, and log in with whatever the ticket cache has.
+        if flag.is_none() && of_module.is_some() {
+            return Err(SettingsError(
+                "`sasl.jaas.config` has `keyTab`, but no `useKeyTab`".with_hint("add `useKeyTab=true`"),
+            ));
+        }
+        let of_module = of_module.filter(|_| uses_keytab);
         let keytab = agreed([settings.take("sasl.kerberos.keytab"), of_module])?;
         if uses_keytab && keytab.is_none() {
             return Err(SettingsError(
@@ -110,6 +117,12 @@ impl Kerberos {
         let login = KerberosLogin::read(settings)?;
         let service =
             agreed([settings.take("sasl.kerberos.service.name"), settings.take("jaas.serviceName")])?;
+        if let Some(principal) = service.as_ref().filter(|name| name.contains(['/', '@'])) {
+            return Err(SettingsError(
+                format!("the Kerberos service name `{principal}` is a whole principal")
+                    .with_hint("give only its first part, such as `kafka`"),
+            ));
+        }
         let provider = PROVIDER.get().ok_or_else(|| {
             SettingsError(
                 "Kerberos needs the Python package, and this program was built without it"
