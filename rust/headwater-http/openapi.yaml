@@ -456,7 +456,7 @@ paths:
                 type: object
                 required: [verdict, reasons, nodes]
                 properties:
-                  verdict: {enum: [healthy, degraded, unavailable]}
+                  verdict: {enum: [healthy, unknown, degraded, unavailable]}
                   reasons: {type: array, items: {type: string}}
                   missing_permission: {type: [string, "null"], description: "Without it, the check is incomplete, which is the last of the reasons."}
                   nodes: {type: array, items: {type: object, required: [id, address, state, rack, controller, voter]}}

@@ -152,6 +152,7 @@ def test_a_check_without_permission_does_not_pass(address: str) -> None:
     report = doctor(address, settings=login("alice"))
     assert "CLUSTER_AUTHORIZATION_FAILED" in report["findings"]["incomplete"]
     assert "disks" not in report["passed"]
+    assert "degraded" not in report["findings"]
     report = doctor(address, "--observe", "1", settings=login("alice"))
     assert {"rebalances", "commits", "retention"} <= set(report["skipped"])
 

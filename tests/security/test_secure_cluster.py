@@ -117,6 +117,8 @@ def test_status_reports_what_it_may_not_check(cluster: Secured) -> None:
 
     for missing, words in [("describe cluster", "describe topic * cluster"), ("describe-configs", "all topic *")]:
         until(lambda missing=missing: f"permission `{missing}" in status("-F", str(file)).stdout.decode(), missing)
+        until(lambda: status("-F", str(file)).stdout.startswith(b"unknown: "), "nothing has failed")
+        assert status("-F", str(file)).returncode == 1
         cluster.run(f"acl allow monitor {words}")
     until(lambda: status("-F", str(file)).returncode == 0, "the monitor sees a healthy cluster")
     without_file = status("-b", cluster.described[0]["address"])

@@ -328,6 +328,6 @@ pub(crate) async fn describe_outage(session: &Session) -> Result<Option<String>,
     let registered = Vec::from_iter(health.nodes.iter().filter(|node| node.id.is_some()));
     let is_out_of_reach =
         !registered.is_empty() && registered.iter().all(|node| node.state == NodeState::Unreachable);
-    let has_outage = health.verdict != Verdict::Healthy && !health.nodes.is_empty() && !is_out_of_reach;
+    let has_outage = health.verdict >= Verdict::Degraded && !health.nodes.is_empty() && !is_out_of_reach;
     Ok(has_outage.then(|| format!("the cluster is {}", printable(&health.headline(), &[]))))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use headwater_client::admin::{ClusterHealth, NodeHealth, NodeState, PartitionHealth};
+use headwater_client::admin::{ClusterHealth, NodeHealth, NodeState, PartitionHealth, Verdict};
 use headwater_client::{Admin, ClientError};
 
 use crate::Severity::{Error, Warning};
@@ -186,6 +186,10 @@ fn no_quorum(health: &ClusterHealth) -> Finding {
 
 /// Passes on the reasons of a verdict that no other finding explains.
 pub(crate) fn other_reasons(health: &ClusterHealth) -> Option<Finding> {
-    let remedy = "`headwater cluster status` shows each node and topic";
-    (!health.reasons.is_empty()).then(|| Warning.finding("degraded", health.reasons.join("; "), remedy))
+    let (kind, remedy) = match health.verdict {
+        Verdict::Healthy => return None,
+        Verdict::Unknown => ("incomplete", "log in as a user who has that permission"),
+        _ => ("degraded", "`headwater cluster status` shows each node and topic"),
+    };
+    Some(Warning.finding(kind, health.reasons.join("; "), remedy))
 }

@@ -13,7 +13,7 @@ import { Brand, Empty, Page } from "./components/layout.js";
 import { Badge, Failure, State, Toast } from "./components/status.js";
 import { sampleNodes } from "./components/traffic.js";
 import { AccessPage } from "./pages/access.js";
-import { ClusterPage, verdictOf } from "./pages/cluster.js";
+import { ClusterPage } from "./pages/cluster.js";
 import { ConnectPage } from "./pages/connect.js";
 import { DoctorPage } from "./pages/doctor.js";
 import { GroupPage } from "./pages/group.js";
@@ -61,7 +61,7 @@ function Sidebar({ current, cluster, logOut }) {
           <a href=${link(id)} aria-current=${id === current?.id && "page"}><${Icon} name=${id} />${title}</a>`)}
       </nav>
       <div class="about">
-        <${State} name=${cluster.data && !cluster.error ? verdictOf(cluster.data) : "unknown"} />
+        <${State} name=${cluster.data && !cluster.error ? cluster.data.verdict : "unknown"} />
         <button title="Switch theme" aria-label="Switch theme" onClick=${switchTheme}><${Icon} name="theme" /></button>
         ${logOut}
         <small>${user && `${user} · `}Version ${version}</small>

@@ -18,9 +18,6 @@ const AFFECTED_TOPICS_MAX = 10;
 /** Returns the reasons that are failures. A missing permission only leaves the check incomplete. */
 const failures = ({ reasons, missing_permission }) => (missing_permission ? reasons.slice(0, -1) : reasons);
 
-export const verdictOf = (health) =>
-  (health.missing_permission && !failures(health).length ? "unknown" : health.verdict);
-
 /** Names the user's topics first, because the server's reasons also count the internal ones. */
 function Reasons({ health }) {
   const affected = health.topics
@@ -144,7 +141,7 @@ function Overview({ health, history }) {
 export function ClusterPage({ cluster }) {
   const { data, error, history } = cluster;
   return html`
-    <${Page} title="Cluster" badge=${data && !error && html`<${State} name=${verdictOf(data)} />`}
+    <${Page} title="Cluster" badge=${data && !error && html`<${State} name=${data.verdict} />`}
       actions=${data?.cluster_id && html`<span class="muted">ID <code>${data.cluster_id}</code></span>`}>
       <${Loaded} resource=${cluster}>${(health) => html`<${Overview} health=${health} history=${history} />`}<//>
     <//>`;

@@ -25,7 +25,7 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 /// has failed, but clients can use every partition. Unavailable: no node serves, the metadata quorum has no leader, or
 /// a partition cannot be read or written.
 ///
-/// Exit codes: 0 healthy, 3 degraded, 4 unavailable, 1 if the servers reject the login.
+/// Exit codes: 0 healthy, 3 degraded, 4 unavailable, 1 if the login fails or lacks a permission.
 #[derive(Debug, Args)]
 #[command(after_help = examples!(
     "headwater cluster status",
@@ -73,6 +73,8 @@ impl Status {
         // The verdict also decides the exit code if `head -1` has closed the pipe.
         match health.verdict {
             Verdict::Healthy => printed,
+            Verdict::Unknown => Err(Failure::new("this user cannot check the whole cluster")
+                .hint("an administrator can grant the missing permission with `headwater acl allow`")),
             Verdict::Degraded => Err(Failure::Exit(DEGRADED)),
             Verdict::Unavailable => Err(Failure::Exit(UNAVAILABLE)),
         }

@@ -283,14 +283,15 @@ impl ClusterHealth {
         if let Some(error) = &details.failure {
             minor.push(format!("the state of the partitions is unknown: {error}"));
         }
-        if let Some(permission) = details.denied {
-            minor.push(format!("the check is incomplete without the permission `{permission}`"));
-        }
         self.verdict = match (fatal.is_empty(), minor.is_empty()) {
             (false, _) => Verdict::Unavailable,
             (true, false) => Verdict::Degraded,
+            (true, true) if details.denied.is_some() => Verdict::Unknown,
             (true, true) => Verdict::Healthy,
         };
+        if let Some(permission) = details.denied {
+            minor.push(format!("the check is incomplete without the permission `{permission}`"));
+        }
         self.reasons = [fatal, minor].concat();
     }
 

@@ -34,6 +34,8 @@ pub enum Verdict {
     /// All nodes serve without problems, and all replicas are in sync.
     #[default]
     Healthy,
+    /// The check has found no failure, but lacks a permission that it needs to rule one out.
+    Unknown,
     /// Something has failed, but clients can use every partition, at the latest after a failover.
     Degraded,
     /// No node serves, the metadata quorum has no leader, or a partition cannot be read or written.
