@@ -112,6 +112,14 @@ def test_a_dropped_field_can_have_any_type_and_any_keys(directory: Lake) -> None
         ({"hash": "to.emial"}, "has the field `to.emial`"),
         ({"drop": "other:email"}, "no topic that matches `other`"),
         ({"filter": "citty != Rome"}, "has the field `citty`"),
+        ({"filter": "to.emial != x"}, "has the field `to.emial`"),
+        ({"filter": "$.items.0.emial != x"}, "has the field `items.emial`"),
+        ({"drop": "$.email?"}, "expects a field"),
+        ({"drop": "__value.email?"}, "expects a field"),
+        ({"drop": "items[].email?"}, "expects a field"),
+        ({"hash": "items.0.email?"}, "expects a field"),
+        ({"drop": "email,phone?"}, "expects a field"),
+        ({"drop": "email?", "value_format": "string"}, "also have `value`"),
         ({"filter": "city"}, "`filter` expects"),
         ({"filter": "city = Oslo", "current_state": True}, "`filter`"),
         ({"drop": "email", "original_values": True}, "still have .* in `__value`"),
@@ -264,3 +272,23 @@ def test_rules_beside_a_nested_variant(directory: Lake) -> None:
         directory.export(drop="to.zip.a")
     directory.export(drop="to.email")
     assert directory.column("to") == [{"zip": "1"}, {"zip": '{"a":1}'}]
+
+
+@pytest.mark.parametrize(
+    ("value", "wrong", "right"),
+    [
+        ([ORDER], "email?", "value.email"),
+        ({"before": None, "after": ORDER, "op": "c", "source": {"connector": "postgresql"}}, "after.email?", "email"),
+    ],
+)
+def test_what_wraps_a_field_does_not_hide_it(directory: Lake, value: Any, wrong: str, right: str) -> None:
+    send_text(directory, json.dumps(value))
+    with pytest.raises(MisuseError, match=f"also have `{right}`"):
+        directory.export(drop=wrong)
+    assert directory.export(drop=right).records == 1
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+def test_a_filter_reaches_into_lists_and_variants(directory: Lake) -> None:
+    directory.send([{"items": [{"sku": 1, "extra": extra}]} for extra in ({"a": 1}, 5)])
+    assert directory.export(filter="items.0.sku = 1 and items.extra.a = 1").records == 1

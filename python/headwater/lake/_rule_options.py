@@ -13,6 +13,8 @@ from headwater.lake._state.rules import Rules, fingerprint_of, given_secret
 
 _Option = Literal["drop", "hash", "filter"]
 _SCOPED = re.compile(r"(?:([A-Za-z0-9._*-]+):)?\s*(.*?)\s*", re.DOTALL)
+# How other tools write paths and lists. Nothing else would notice that an optional rule with these never applies.
+_FOREIGN_PATH = re.compile(r"[,*\[]|^(\$|__value)?\.|\.(\d+)?(\.|$)")
 
 
 class Rule(NamedTuple):
@@ -28,10 +30,12 @@ class Rule(NamedTuple):
 
     @property
     def required_fields(self) -> set[str]:
-        """What one of its topics must have. Of a filter, these are the first names of its paths into the value."""
+        """What one of its topics must have. Of a filter, these are its paths into the value, without positions."""
         if self.option != "filter":
             return set() if self.is_optional else {self.text}
-        return {path[0] for path, *_ in FieldFilter(self.text).conditions} - {"__key", "__value", "$"}
+        paths = [path[path[0] in ("__value", "$") :] for path, *_ in FieldFilter(self.text).conditions]
+        fields = [path[:1] + [name for name in path[1:] if not name.isdecimal()] for path in paths]
+        return {".".join(names) for names in fields if names and names[0] != "__key"}
 
 
 def parse_rules(option: _Option, given: str | Sequence[str] | None) -> list[Rule]:
@@ -45,6 +49,9 @@ def parse_rules(option: _Option, given: str | Sequence[str] | None) -> list[Rule
             rules.append(Rule(option, topics or "*", text, is_optional=False))
         elif path := text.removesuffix("?"):
             require("pyarrow", "lake")
+            if path != text and _FOREIGN_PATH.search(path):
+                hint = "name one field in each rule, such as `email?`, or `items.email?` inside a list"
+                raise MisuseError(f"`{option}` expects a field, got `{text}`", hint=hint, arguments={option: None})
             rules.append(Rule(option, topics or "*", path, is_optional=path != text))
         else:
             raise MisuseError(f"`{option}` needs a field, such as `email` or `shop.*:email`", arguments={option: None})

@@ -12,7 +12,7 @@ from headwater.errors import HeadwaterError, MisuseError
 from headwater.lake._commits.transfer import Transfer
 from headwater.lake._records.columns import field_paths
 from headwater.lake._rule_options import Rule
-from headwater.lake._state.rules import unreachable_error
+from headwater.lake._state.rules import covers, unreachable_error
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import SLOW_SECONDS
 
@@ -78,8 +78,12 @@ def _in_topic(transfer: Transfer, rules: list[Rule]) -> Iterator[tuple[Rule, set
             ):
                 found[envelope] = TableColumns(plan)
         # A final dot marks a field that may have others inside, although they are not columns.
-        closed = [".".join(path) for path, type in found[envelope].types().items() if type in ("variant", "map")]
-        yield rule, field_paths(found[envelope]) | {f"{path}." for path in closed}
+        closed = field_paths(found[envelope], of_types=("variant", "map"))
+        fields = field_paths(found[envelope]) | {f"{path}." for path in closed}
+        if rule.option == "filter":
+            # Unlike the other rules, a filter reaches these.
+            fields |= {each for each in rule.required_fields if any(covers(parent, each) for parent in closed)}
+        yield rule, fields
 
 
 def _error(rule: Rule, problem: str) -> MisuseError:

@@ -8,6 +8,7 @@ further limits only show once the new types are known. If `restricted` finds one
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -22,6 +23,9 @@ from headwater.lake._tables.table import TableSchema
 
 ERROR_COLUMNS = VALUE_ERRORS + KEY_ERRORS
 _RAW_COLUMNS = (DECODED.value, "__key_bytes", *ERROR_COLUMNS)
+# The column of the values that are not objects.
+_WRAPPER = "value"
+_ENVELOPE_PARTS = re.compile(r"^(payload\.)?(before\.|after\.)?")
 _TEXT_TYPES = ("string", "variant")
 _NEITHER_NUMBER_NOR_TIME = (*_TEXT_TYPES, "boolean", "binary", "struct", "array", "map")
 
@@ -197,10 +201,23 @@ def _check_rules(state: State, table: TableSchema, fields: TableColumns) -> None
 
 
 def _check_spellings(state: State, fields: TableColumns) -> None:
-    """Rejects a new field that only escapes a rule by its case, unless the user has named it."""
-    rules = state.reading.rules.paths
+    """Rejects a new field that only escapes a rule by its case or by what wraps it, unless the user has named it."""
+    reading = state.reading
+    rules = reading.rules.paths
+    is_wrapped = reading.wraps_values or reading.value_format == "string"
+    # A whole value in one text may be an object with any fields.
+    is_whole = is_wrapped and _WRAPPER in field_paths(fields, of_types=(*_TEXT_TYPES, "map"))
+
+    def means(rule: str, path: str) -> bool:
+        if is_whole and path == _WRAPPER:
+            return not rule.startswith("__")
+        names = {rule, f"{_WRAPPER}.{rule}" if is_wrapped else rule}
+        if isinstance(reading.envelope, str) and reading.envelope != "none":
+            names.add(_ENVELOPE_PARTS.sub("", rule))
+        return path.casefold() in map(str.casefold, names)
+
     for path in sorted(field_paths(fields) - field_paths(state.fields) - {*(state.reading.columns or ())}):
-        similar = [rule for rule in rules if rule.casefold() == path.casefold()]
+        similar = [rule for rule in rules if means(rule, path)]
         if similar and not any(covers(rule, path) for rule in rules):
             raise MisuseError(
                 f"the records also have `{path}`, to which the rule for `{min(similar)}` does not apply",
@@ -229,10 +246,11 @@ def _check_chosen_json(old: TableColumns, new: TableColumns) -> None:
             )
 
 
-def field_paths(columns: TableColumns) -> set[str]:
+def field_paths(columns: TableColumns, of_types: Sequence[str] | None = None) -> set[str]:
     """Returns the fields of all levels as rules name them."""
     types = columns.types()
-    return {".".join(name for at, name in enumerate(path) if types.get(path[:at]) != "array") for path in types}
+    paths = [path for path, type in types.items() if of_types is None or type in of_types]
+    return {".".join(name for at, name in enumerate(path) if types.get(path[:at]) != "array") for path in paths}
 
 
 def types_by_name(columns: TableColumns) -> dict[str, str]:
