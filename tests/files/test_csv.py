@@ -237,3 +237,12 @@ def test_a_title_is_known_by_an_empty_row_or_by_numbers_below_the_header(read):
 def test_a_header_line_after_the_end_is_refused(read):
     with pytest.raises(MisuseError, match="`header_line` is 9, but the file has no text"):
         read(CLEAN, header_line=9)
+
+
+def test_columns_between_spaces_are_not_taken_for_one(read):
+    with pytest.raises(MisuseError, match=r'(?s)`n gpa` is one column, or several.*`delimiter=" "`'):
+        read("n gpa\n1 2.66\n2 2.89\n")
+    assert read("n gpa\n1 2.66\n", delimiter=" ") == ['{"n":1,"gpa":2.66}']
+    assert read("n gpa\n1 2.66\n", delimiter=",") == ['{"n gpa":"1 2.66"}']
+    assert read("full name\nAnn Lee\n") == ['{"full name":"Ann Lee"}']
+    assert read("start time\n2012-01-02 10:00\n") == ['{"start time":"2012-01-02T10:00:00"}']

@@ -153,6 +153,27 @@ def test_keys_and_timestamps(send, write):
     assert send("b.json", timestamp="at", date_order="month-first")[0].timestamp == 1325462400000
 
 
+def test_a_date_without_hyphens_is_a_timestamp(send, write):
+    assert send(write("a.csv", "day,n\n20120103,1\n"), timestamp="day")[0].timestamp == TIMESTAMPS[1]
+    for day, problem in {19580329: "before 1970", 20121301: "not a time", 31120101: "not a time"}.items():
+        with pytest.raises(MisuseError, match=problem):
+            send(write("a.json", json.dumps({"day": day})), timestamp="day")
+
+
+@pytest.mark.parametrize("encoding", [None, "utf-16"])
+def test_a_table_that_excel_saved_as_text_needs_its_format(send, write, encoding):
+    write("a.txt", FILES["a.TSV"].replace("\n", "\r\n").encode(encoding or "utf-8"))
+    with pytest.raises(MisuseError, match=r'(?s)may be a table.*nothing was written.*`format="tsv"`.*`format="text"`'):
+        send("a.txt", encoding=encoding)
+    assert [record.json() for record in send("a.txt", format="tsv", encoding=encoding)] == ROWS
+    assert len(send("a.txt", format="text", encoding=encoding)) == 3
+
+
+def test_other_text_with_tabs_stays_text(send, write):
+    for name, text in {"a.log": "a\tb\nc\td\n", "a.txt": "a\tb\nc\n", "b.txt": "\ta\n\tb\n"}.items():
+        assert [record.value.decode() for record in send(write(name, text))] == text.splitlines()
+
+
 def test_patterns_and_lists(send, write):
     for name in ("b.txt", "a.txt", ".hidden.txt", "c.log"):
         write(name, name)

@@ -385,7 +385,7 @@ def test_rows_name_their_topics(target: Target, broker: headwater.Broker, topic:
         ({"key": "h"}, r"key: column `h` has type List.*, expected a string, binary, number, boolean, date or time"),
         ({"headers": "k"}, r"headers: column `k` has type Binary, expected list<struct<key: string, value: binary>>"),
         ({"partition": "t"}, r"partition: column `t` has type Timestamp.*, expected an integer type"),
-        ({"timestamp": "p"}, r"timestamp: column `p` has type Int32, expected a timestamp type, or int64"),
+        ({"timestamp": "p"}, r"timestamp: column `p` has type Int32, expected a timestamp or date type, or int64"),
         ({"value_format": "xml"}, 'value_format expects "json", "avro" or None, got "xml"'),
     ],
 )

@@ -87,6 +87,24 @@ def test_dates_stay_with_their_column(broker, topic):
     assert sent_on(broker, topic, totals) == [{"at": DAY, "day": MIDNIGHT, "total": 14, "last": DAY}]
 
 
+def test_a_date_can_be_the_timestamp(broker, topic):
+    fill(broker, topic, [{"day": "2012-01-03"}])
+    frame = headwater.scan(topic, broker).to_pandas()
+    with headwater.Producer(broker) as producer:
+        for data in (frame, pa.table({"day": pa.array([dt.date(2012, 1, 3)], pa.date64())})):
+            producer.send_arrow(f"{topic}-out", data, timestamp="day")
+    sent = [(record.timestamp, record.json()) for record in broker.topics[f"{topic}-out"].head()]
+    assert sent == [(1325548800000, {"day": "2012-01-03"})] * 2
+
+
+def test_the_series_of_a_groupby_is_refused_with_the_call_that_works(broker, topic):
+    fill(broker, topic, [{"day": DAY, "n": n} for n in (1, 2)])
+    days = headwater.scan(topic, broker).to_pandas().groupby("day")
+    with pytest.raises(MisuseError, match=r"(?s)a Series.*reset_index"):
+        sent_on(broker, topic, days.n.sum())
+    assert sent_on(broker, topic, days.n.sum().reset_index()) == [{"day": DAY, "n": 3}]
+
+
 def test_a_date_that_gets_a_time_or_a_zone_is_sent_with_it(broker, topic):
     fill(broker, topic, [{"later": DAY, "noon": DAY, "zoned": DAY}])
     frame = headwater.scan(topic, broker).to_pandas()

@@ -17,6 +17,9 @@ def to_send(data: Any) -> tuple[Any, bool]:
         return data._for_sending(), False
     if _is(data, "pandas", "DataFrame"):
         return _from_pandas(data), True
+    # A Series of objects can have rows.
+    if _is(data, "pandas", "Series") and data.dtype.kind in "biufmM":
+        raise MisuseError("`data` expects a table, got a Series", hint="call `.reset_index()` on it")
     if _is(data, "duckdb", "DuckDBPyRelation"):
         return variants.from_duckdb(data), False
     if _is(data, "polars", "LazyFrame"):

@@ -45,6 +45,12 @@ def find_header(rows: Sequence[Row], head: str, separator: str, options: FileOpt
             hint="name the columns with `columns`, or give the line that has the names with `header_line`",
             arguments={"columns": None, "header_line": None},
         )
+    if not options.delimiter and not options.columns and _has_spaced_columns(rows[index:]):
+        raise MisuseError(
+            f"cannot tell whether `{given[0][:100]}` is one column, or several with spaces between them",
+            hint='choose `delimiter=" "` if single spaces separate the fields, or `delimiter=","` for one column',
+            arguments={"delimiter": None},
+        )
     is_spaced = any(field.startswith(" ") for field in rows[index][1:])
     if index and not _is_set_apart(head, index, separator) and not _has_numbers(rows[index + 1 :]):
         raise MisuseError(
@@ -76,6 +82,15 @@ def _is_set_apart(head: str, titles: int, separator: str) -> bool:
 def _has_numbers(rows: Sequence[Row]) -> bool:
     """A row of text is only known to be a header if there are numbers or dates below it."""
     return any(_NUMBER.fullmatch(field.strip()) or _DATE.match(field.strip()) for row in rows for field in row)
+
+
+def _has_spaced_columns(rows: Sequence[Row]) -> bool:
+    """Returns whether all rows are one field with the same number of words, and some words are numbers."""
+    if any(len(row) > 1 for row in rows):
+        return False
+    words = [row[0].split() for row in rows if row and row[0].strip()]
+    has_numbers = any(_NUMBER.fullmatch(word) for row in words[1:] for word in row)
+    return has_numbers and len(words[0]) > 1 and len(set(map(len, words))) == 1
 
 
 def _looks_like_data(names: Row) -> bool:

@@ -21,6 +21,8 @@ from headwater._process.platforms import open_shared
 from headwater.errors import HeadwaterError, MisuseError
 
 PIECE_BYTES = 1 << 20
+_HEAD_BYTES = 1 << 16
+_HEAD_LINES = 5
 SUFFIXES: dict[str, FileFormat] = {
     ".csv": "csv",
     ".tsv": "tsv",
@@ -83,7 +85,23 @@ def format_of(path: Path, options: FileOptions) -> FileFormat:
     with open_shared(path) as file:
         if file.read(5) == b"PAR1\x15":
             return "parquet"
-    return "csv" if options.expects_table else "text"
+    if options.expects_table:
+        return "csv"
+    # Excel saves "Text (Tab delimited)" with this suffix.
+    if suffix == ".txt" and _has_columns(path, options.encoding):
+        raise MisuseError(
+            "the first lines have the same number of tabs, so this may be a table",
+            hint='choose `format="tsv"` for rows with fields, or `format="text"` for lines',
+            arguments={"format": None},
+        )
+    return "text"
+
+
+def _has_columns(path: Path, encoding: str | None) -> bool:
+    with open_shared(path) as file, decompressed(file) as plain:
+        head = plain.read(_HEAD_BYTES).decode(encoding or "utf-8", "replace")
+    lines = [line for line in head.splitlines() if line.strip()][:_HEAD_LINES]
+    return len(lines) > 1 and "\t" in lines[0].strip() and len({line.count("\t") for line in lines}) == 1
 
 
 def codec_of(file: IO[bytes]) -> str | None:

@@ -258,7 +258,13 @@ fn time_of(value: &[u8], name: &str, order: Option<DateOrder>) -> Result<Option<
     let text = text.trim().as_bytes();
     let iso = |text: &[u8]| Some(Moment::parse(text)?.count(TimeUnit::Millisecond)?.0);
     let number = || i64::try_from(encoding::time(text, None)?.div_euclid(1_000_000)).ok();
-    if let Some(ms) = iso(text).or_else(number) {
+    // ISO 8601 without hyphens. As a count since 1970, eight digits are too few for `number`.
+    let compact = || {
+        let day = Some(text).filter(|text| text.len() == "20120102".len())?;
+        iso(&[&day[..4], &day[4..6], &day[6..]].join(&b'-'))
+    };
+    let is_in_this_era = text.starts_with(b"19") || text.starts_with(b"20");
+    if let Some(ms) = iso(text).or_else(number).or_else(|| compact().filter(|_| is_in_this_era)) {
         return Ok(Some(ms));
     }
     let written = |order, is_chosen| {

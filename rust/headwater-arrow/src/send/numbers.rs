@@ -46,16 +46,21 @@ pub(super) struct TimestampColumn {
     unit: TimeUnit,
 }
 
-/// Returns whether a column of this type can contain timestamps: any unit and time zone, or milliseconds since the
-/// epoch.
+/// Returns whether a column of this type can contain timestamps: any unit and time zone, dates, which mean midnight in
+/// UTC, or milliseconds since the epoch.
 pub(super) fn is_timestamp(data_type: &DataType) -> bool {
-    matches!(data_type, DataType::Timestamp(..) | DataType::Int64 | DataType::Null)
+    matches!(
+        data_type,
+        DataType::Timestamp(..) | DataType::Date32 | DataType::Date64 | DataType::Int64 | DataType::Null
+    )
 }
 
 impl TimestampColumn {
     pub(super) fn new(array: &ArrayRef) -> Result<Self, ArrowError> {
         let unit = match array.data_type() {
             DataType::Timestamp(unit, _) => *unit,
+            // `Date64` counts milliseconds.
+            DataType::Date32 => return Self::new(&cast(array, &DataType::Date64)?),
             _ => TimeUnit::Millisecond,
         };
         Ok(Self { values: cast(array, &DataType::Int64)?.as_primitive::<Int64Type>().clone(), unit })

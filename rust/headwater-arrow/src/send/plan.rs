@@ -142,7 +142,7 @@ const BYTES: &str = "a string or binary type";
 const SCALAR: &str = "a string, binary, number, boolean, date or time type";
 const UNDECODED: &str = "a string or binary type, or the column `__key_bytes` beside it";
 const HEADERS: &str = "list<struct<key: string, value: binary>> or map<string, binary>";
-const TIMESTAMP: &str = "a timestamp type, or int64 (milliseconds since the epoch)";
+const TIMESTAMP: &str = "a timestamp or date type, or int64 (milliseconds since the epoch)";
 
 impl SendPlan {
     pub(super) fn new(schema: &Schema, columns: &SendColumns) -> Result<Self, PlanError> {
