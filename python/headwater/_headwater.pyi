@@ -474,7 +474,7 @@ class Producer:
                 name. A pandas index is a column, by default `index`, unless it has integers and no name.
             headers: column with lists of structs with `key` (string) and `value` (bytes or string), or with maps.
             partition: column with partition numbers; for null, or without a column, chosen as in `produce`.
-            timestamp: column with timestamps, dates (midnight UTC) or int64 milliseconds; for null, or without a column,
+            timestamp: column with timestamps, dates (in UTC) or int64 milliseconds; for null, or without a column,
                 the current time. `retention.ms` of the topic counts from this time, so a topic that has a retention
                 soon deletes historical data. This call or a later one then issues a `RuntimeWarning`.
             value_format: "json" encodes strings and bytes as JSON too. "avro" writes Avro as Confluent's serializers
