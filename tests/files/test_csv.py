@@ -2,6 +2,7 @@
 
 import gzip
 import json
+import signal
 import sys
 from pathlib import Path
 
@@ -246,3 +247,14 @@ def test_columns_between_spaces_are_not_taken_for_one(read):
     assert read("n gpa\n1 2.66\n", delimiter=",") == ['{"n gpa":"1 2.66"}']
     assert read("full name\nAnn Lee\n") == ['{"full name":"Ann Lee"}']
     assert read("start time\n2012-01-02 10:00\n") == ['{"start time":"2012-01-02T10:00:00"}']
+
+
+@pytest.mark.unix("SIGVTALRM")
+def test_ctrl_c_during_a_query_stays_an_interruption():
+    earlier = signal.signal(signal.SIGVTALRM, signal.default_int_handler)
+    try:
+        with pytest.raises(KeyboardInterrupt), csv_file._connected() as connection:  # noqa: PT012
+            signal.setitimer(signal.ITIMER_VIRTUAL, 0.2)
+            connection.sql("SELECT sum(hash(range)) FROM range(100_000_000_000)").fetchall()
+    finally:
+        signal.signal(signal.SIGVTALRM, earlier)

@@ -295,6 +295,11 @@ def _connected(adapt: Callable[[str], None] | None = None) -> Iterator[Any]:
         if adapt:
             adapt(str(error))
         raise _explained(str(error)) from None
+    except RuntimeError as error:
+        # DuckDB handles a Ctrl-C during a query itself, and drops the `KeyboardInterrupt`.
+        if str(error) == "Query interrupted":
+            raise KeyboardInterrupt from None
+        raise
 
 
 @cache
