@@ -33,7 +33,8 @@ fn invalid_arguments_are_explained() {
     ] {
         let done = run(arguments);
         assert_eq!(done.code, Some(2), "{arguments:?}: {done:?}");
-        assert!(done.stderr.starts_with("error: ") && done.stderr.contains(words), "{arguments:?}: {done:?}");
+        let start = if arguments.contains(&"--json") { r#"{"error":"# } else { "error: " };
+        assert!(done.stderr.starts_with(start) && done.stderr.contains(words), "{arguments:?}: {done:?}");
         assert_eq!(done.text(), "", "{arguments:?}");
     }
 }

@@ -115,7 +115,7 @@ fn produce_stops_at_the_first_bad_line() {
     assert_eq!(done.stderr, "produced 2 records to `t`\nerror: line 3: missing key separator `:`\n");
     let done = server.run_with(&["produce", "t", "--json"], b"{\"value\":\"x\"}\n{\"valeu\":1}\n");
     assert_eq!(done.code, Some(1));
-    assert!(done.stderr.contains("error: line 2: unknown field `valeu`"), "{done:?}");
+    assert!(done.stderr.contains(r#"{"error":"line 2: unknown field `valeu`"#), "{done:?}");
     assert!(done.stderr.contains("without it, each line is sent as a value"), "{done:?}");
     assert_eq!(values(&server, &["t"]), b"1\n2\nx\n", "earlier lines are delivered");
 }
