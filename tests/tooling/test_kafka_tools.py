@@ -132,7 +132,7 @@ def test_the_console_clients(start: Start, server: Server, tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize(
-    "settings", [b"\xef\xbb\xbfauto.offset.reset=earliest\n# caf\xe9\n", b"acks=1\rauto.offset.reset \\\r  earliest\r"]
+    "settings", ["\ufeffauto.offset.reset=earliest\n# café\n".encode(), b"acks=1\rauto.offset.reset \\\r  earliest\r"]
 )
 def test_the_console_consumer_reads_a_file_like_the_clients(
     start: Start, server: Server, tmp_path: Path, settings: bytes

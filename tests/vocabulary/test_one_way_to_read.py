@@ -255,9 +255,12 @@ def test_the_signatures_have_the_same_names_and_defaults() -> None:
     assert defaults.keys() == ScanOptions.__annotations__.keys()
     topic = headwater.Topic
     formats = {"value_format", "key_format", "envelope", "schema_registry"}
-    of_exports = defaults.keys() - {"grace", "sample", "lake"}
+    of_exports = defaults.keys() - {"grace", "sample", "lake", "search", "search_in"}
+    # A query has its own conditions.
+    of_queries = defaults.keys() - {"filter", "search", "search_in"}
     expected: list[tuple[Any, Any]] = [
-        *((call, defaults) for call in (headwater.scan, headwater.infer_schema, headwater.sql, headwater.watch_sql)),
+        *((call, defaults) for call in (headwater.scan, headwater.infer_schema)),
+        *((call, of_queries) for call in (headwater.sql, headwater.watch_sql)),
         *((call, defaults) for call in (topic.scan, topic.count, topic.to_arrow, topic.to_pandas, topic.to_polars)),
         (topic.lazy, defaults),
         (headwater.export, of_exports),

@@ -52,7 +52,7 @@ def withdraw_if_harmful(database: Postgres, publication: str, oid: int) -> None:
             database.execute(f"alter publication {publication} drop table only {table}")
         problem, remedy = _describe(name, generated)
         raise PipelineError(
-            f"{problem}, so PostgreSQL would reject its updates; it was removed from the publication",
+            f"{problem}, so PostgreSQL would reject its updates. It was removed from the publication",
             hint=f"{remedy}; {START_AGAIN}",
         )
 
