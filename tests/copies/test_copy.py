@@ -170,7 +170,8 @@ import os, headwater
 from headwater._copy import checkpoints, sources, writer
 sources._ROUND_OFFSETS = sources._TURN_OFFSETS_MIN = 30
 writer._SECONDS = 0
-store, calls = checkpoints.store, []
+store = checkpoints.store
+calls = []
 def die(producer, *arguments):
     store(producer, *arguments)
     calls.append(producer.flush())
@@ -416,7 +417,8 @@ def test_a_lake_returns_the_records_in_order(broker, small_steps, tmp_path, opti
         selection = {"start": "2024-01-02", "end": "2024-01-03", "filter": "odd = 1"}
         expected = [records(topic, broker), records(topic, broker, **selection)]
         admin.delete_records(exported)
-        whole, part = new_name(), new_name()
+        whole = new_name()
+        part = new_name()
         with pytest.raises(Interrupted):
             headwater.copy(topic, broker, whole, lake=tmp_path, progress=after(1))
         assert headwater.copy(topic, broker, whole, lake=tmp_path).earlier_records > 0
