@@ -41,7 +41,7 @@ def repository():
         ("spark-connector/pyspark_headwater/options.py", "lint-python spark notebooks", "rust tests/sql/test_sql.py"),
         ("tests/support/abuse.py", "tests/budgets/test_budgets.py", "rust tests/sql/test_sql.py"),
         ("tests/sql/test_sql.py", "tests/sql/test_sql.py", "docs spark tests/docs/test_docs.py"),
-        ("tests/tooling/test_layers.py", "python", "external"),
+        ("tests/tooling/test_provided.py", "python", "external"),
         ("tests/lake/test_lake_tables.py", "python external", "spark"),
         ("docs/guides/security.md", "docs tests/security/test_access_in_operation.py", "rust tests/sql/test_sql.py"),
         ("docs/reference/configuration.md", "docs headwater-broker", "lint-rust headwater-cli"),
@@ -81,9 +81,9 @@ def test_committed_changed_and_new_files_count(tmp_path):
 def test_pytest_collects_only_the_selected_files():
     def collect(*options):
         command = [sys.executable, "-m", "pytest", "--collect-only", "-p", "no:cacheprovider", *options]
-        environment = os.environ | {"HEADWATER_TEST_FILES": "tests/tooling/test_layers.py"}
+        environment = os.environ | {"HEADWATER_TEST_FILES": "tests/tooling/test_provided.py"}
         return subprocess.check_output(command, cwd=REPOSITORY, env=environment, text=True)
 
-    assert set(re.findall(r"test_\w+\.py", collect("tests/tooling"))) == {"test_layers.py"}
+    assert set(re.findall(r"test_\w+\.py", collect("tests/tooling"))) == {"test_provided.py"}
     # A suite without selected tests succeeds.
     assert "no tests collected" in collect("tests/tooling", "-m", "external")
