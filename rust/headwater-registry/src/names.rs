@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::error::{Code, Error, Result};
-use crate::{api, records};
+use crate::records;
 
 /// The name of a subject. It is never empty, because a path without a subject means the whole registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,7 +15,7 @@ impl FromStr for Subject {
 
     fn from_str(name: &str) -> Result<Self> {
         // HTTP servers remove the dots from a path.
-        if matches!(api::unqualified(name).trim(), "" | "." | "..") {
+        if matches!(unqualified(name).trim(), "" | "." | "..") {
             return Code::InvalidSubject.fail("a subject needs a name, such as `flights-value`");
         }
         Ok(Self(name.to_owned()))
@@ -42,7 +42,7 @@ impl FromStr for VersionId {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        api::version_number(text).map(Self)
+        version_number(text).map(Self)
     }
 }
 
@@ -87,4 +87,22 @@ impl FromStr for SchemaId {
         }
         Code::BadRequest.fail("expected a number or a GUID")
     }
+}
+
+/// Parses the version in a path. `None` is the latest one.
+pub(crate) fn version_number(text: &str) -> Result<Option<i32>> {
+    match text.trim().parse() {
+        Ok(number @ 1..) => Ok(Some(number)),
+        Ok(-1) => Ok(None),
+        _ if text.trim().eq_ignore_ascii_case("latest") => Ok(None),
+        _ => Code::InvalidVersion.fail(format_args!(
+            "The specified version '{text}' is not a valid version id. Allowed values are between [1, 2^31-1] and \
+             the string \"latest\""
+        )),
+    }
+}
+
+/// Removes the name of the default context, which is the only one.
+pub(crate) fn unqualified(subject: &str) -> &str {
+    subject.strip_prefix(":.:").unwrap_or(subject)
 }

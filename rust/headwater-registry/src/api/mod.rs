@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 
 use crate::Request;
 use crate::error::{Code, Result};
+use crate::names::{unqualified, version_number};
 use crate::records::Record;
 use crate::request::{COPY, HEALTH};
 use crate::state::State;
@@ -121,24 +122,6 @@ impl Call<'_> {
             _ => Code::UnknownPath.fail("HTTP 404 Not Found"),
         }
     }
-}
-
-/// Parses the version in a path. `None` is the latest one.
-pub(crate) fn version_number(text: &str) -> Result<Option<i32>> {
-    match text.trim().parse() {
-        Ok(number @ 1..) => Ok(Some(number)),
-        Ok(-1) => Ok(None),
-        _ if text.trim().eq_ignore_ascii_case("latest") => Ok(None),
-        _ => Code::InvalidVersion.fail(format_args!(
-            "The specified version '{text}' is not a valid version id. Allowed values are between [1, 2^31-1] and \
-             the string \"latest\""
-        )),
-    }
-}
-
-/// Removes the name of the default context, which is the only one.
-pub(crate) fn unqualified(subject: &str) -> &str {
-    subject.strip_prefix(":.:").unwrap_or(subject)
 }
 
 fn check_subject(subject: &str) -> Result<()> {
