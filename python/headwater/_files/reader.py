@@ -7,7 +7,9 @@ import shutil
 import tempfile
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
+
+# Importing `ThreadPoolExecutor` itself would fail in an exit handler, which may import `headwater.aio`.
+from concurrent import futures
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
@@ -239,8 +241,8 @@ def _in_order(tasks: Iterator[Callable[[], T]], threads: int) -> Iterator[T]:
             sleep(0)
             yield task()
         return
-    running: deque[Future[T]] = deque()
-    with ThreadPoolExecutor(threads, "headwater-files") as pool:
+    running: deque[futures.Future[T]] = deque()
+    with futures.ThreadPoolExecutor(threads, "headwater-files") as pool:
         for task in tasks:
             running.append(pool.submit(task))
             while running and (len(running) > threads + 1 or running[0].done()):
