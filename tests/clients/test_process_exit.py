@@ -178,7 +178,7 @@ def test_a_script_waits_for_its_replay(tmp_path: Path) -> None:
     assert headwater.scan("t", tmp_path / "data").to_arrow()["n"].to_pylist() == list(range(20))
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("code", "status"),
     {

@@ -539,7 +539,7 @@ def test_a_key_that_does_not_name_its_row_deletes_it_or_fails(pipeline: Pipeline
         readers.job()
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "first", "second"),
     [

@@ -284,7 +284,7 @@ JOB = ANY_READER | {
 }
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize("stop", JOB)
 def test_a_job(pipeline: Pipeline, tmp_path: Path, stop: str) -> None:
     topic = Topic(pipeline, tmp_path)

@@ -214,7 +214,7 @@ POSTGRES = {
 }
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize("stop", SINK)
 def test_a_sink(pipeline: Pipeline, tmp_path: Path, stop: str) -> None:
     topic = Topic(pipeline, tmp_path)

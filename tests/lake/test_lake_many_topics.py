@@ -233,7 +233,7 @@ def test_quiet_topics_need_no_round_and_no_open_table(
     assert len(rounds) == count + 3
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.linux("/proc")
 def test_threads_connections_files_and_memory_are_bounded(broker: headwater.Broker, tmp_path: Path) -> None:
     def peaks(topics: int) -> dict[str, int]:

@@ -324,7 +324,7 @@ def holds(cell: Any, kind: pa.DataType, value: Any, is_bad: bool) -> bool:
     return cell == value and isinstance(cell, bool) == isinstance(value, bool)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*do not fit", "ignore:no type holds", "ignore:the table stores JSON")
 @pytest.mark.parametrize("seed", range(5))
 def test_random_values_in_runs_of_random_sizes(directory: Lake, seed: int) -> None:

@@ -155,7 +155,7 @@ def test_duckdb_reads_the_files_of_a_default_export(directory: Lake, own_reads: 
     compare_random_queries(directory, own_reads, 5)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize("partition_by", [None, "__timestamp", ["city", "month(day)"]], ids=str)
 @pytest.mark.parametrize("count", [10, pytest.param(60, marks=pytest.mark.slow)])
 def test_random_queries(local: Lake, own_reads: list[str], partition_by: Any, count: int) -> None:

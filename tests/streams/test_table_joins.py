@@ -99,7 +99,7 @@ def send(broker: Broker, topic: str, records: pl.DataFrame) -> None:
             producer.produce(topic, value, key=str(record["id"]))
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize("first", ["orders", "customers"])
 def test_the_order_of_the_topics_and_restarts_change_nothing(broker: Broker, first: str) -> None:
     def run() -> dict[str, Any]:
