@@ -154,7 +154,7 @@ class Transfer:
                 self._catch_up(table, is_following)
         except HeadwaterError as error:
             self._may_have_failure = True
-            # Whoever waits for one table sees the error. Their mistake, or a table that does not exist, needs no note.
+            # The caller of one table sees the error. A wrong argument, or a table that does not exist, needs no note.
             is_unattended = is_following or self.settings.is_one_of_many
             if not error.retriable and (is_unattended or (table.state and not isinstance(error, MisuseError))):
                 note_failure(table, self.topic, error)
