@@ -103,6 +103,7 @@ __all__ = [
     "is_linux",
     "key_columns",
     "key_frames",
+    "last_rows",
     "local_time_zone",
     "manifest_file",
     "manifest_text",
@@ -1946,6 +1947,9 @@ def key_columns(keys: object, names: list[str], *, is_exact: bool, is_text: bool
 
 def key_frames(keys: object, *, has_schemas: bool) -> TableRows:
     """Returns the bytes with which each result of `canonical_keys` still names its schema, or null. Internal."""
+
+def last_rows(rows: object) -> TableRows:
+    """Takes keys, partitions and ranks. Replaces each rank with the index of its key's highest row. Internal."""
 
 def unchanged_fields(rows: object) -> TableRows | None:
     """Marks the values that change events have left out, in the columns that have any. Internal."""

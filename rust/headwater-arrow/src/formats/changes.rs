@@ -6,12 +6,13 @@
 //! in decoded columns, which may also come from an export.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use arrow_array::builder::{LargeBinaryBuilder, LargeStringBuilder};
 use arrow_array::cast::AsArray;
 use arrow_array::types::Int64Type;
-use arrow_array::{Array, ArrayRef, BooleanArray, LargeBinaryArray, StructArray};
+use arrow_array::{Array, ArrayRef, BooleanArray, Int64Array, LargeBinaryArray, StructArray};
 use arrow_cast::cast;
 use arrow_cast::display::{ArrayFormatter, FormatOptions};
 use arrow_schema::{ArrowError, DataType};
@@ -126,6 +127,43 @@ pub fn key_frames(canonical: &ArrayRef, has_schemas: bool) -> Result<ArrayRef, A
         (is_kept(&frame) && !frame.rest.is_empty()).then_some(frame.start)
     });
     Ok(Arc::new(frames.collect::<LargeBinaryArray>()))
+}
+
+/// Returns for each column of `ranks`, and for each row, the index of the highest row with the same key and partition.
+/// Among equal ranks, that is the last one. A null rank does not count, so the result can be null too.
+///
+/// # Errors
+/// The keys are neither bytes nor text, or another column does not have integers.
+pub fn last_rows(
+    keys: &ArrayRef,
+    partitions: &ArrayRef,
+    ranks: &[ArrayRef],
+) -> Result<Vec<ArrayRef>, ArrowError> {
+    let integers = |column: &ArrayRef| -> Result<Int64Array, ArrowError> {
+        Ok(cast(column, &DataType::Int64)?.as_primitive::<Int64Type>().clone())
+    };
+    let keys = bytes_of(keys)?;
+    let partitions = integers(partitions)?;
+    let mut numbers = HashMap::with_capacity(keys.len());
+    let mut groups = Vec::with_capacity(keys.len());
+    for (row, partition) in partitions.values().iter().enumerate() {
+        let next = numbers.len();
+        groups.push(*numbers.entry((keys.value(row), *partition)).or_insert(next));
+    }
+    let group_count = numbers.len();
+    drop(numbers);
+
+    let mut columns: Vec<ArrayRef> = Vec::new();
+    for ranks in ranks {
+        let ranks = integers(ranks)?;
+        let mut highest = vec![None; group_count];
+        for (row, (group, rank)) in (0i64..).zip(groups.iter().zip(&ranks)) {
+            highest[*group] = highest[*group].max(rank.map(|rank| (rank, row)));
+        }
+        let rows = groups.iter().map(|group| highest[*group].map(|(_, row)| row));
+        columns.push(Arc::new(rows.collect::<Int64Array>()));
+    }
+    Ok(columns)
 }
 
 /// Appends each value of a decoded key with its length. A null adds nothing, so a new field changes no earlier key.

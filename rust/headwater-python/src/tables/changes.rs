@@ -69,6 +69,15 @@ pub(crate) fn key_columns(
 }
 
 #[pyfunction]
+pub(crate) fn last_rows(rows: &Bound<'_, PyAny>) -> PyResult<Option<TableRows>> {
+    compute(rows, |rows| {
+        let [keys, partitions, ranks @ ..] = rows.columns() else { return Ok(Vec::new()) };
+        let names = rows.schema_ref().fields().iter().skip(2).map(|field| field.name().clone());
+        Ok(names.zip(changes::last_rows(keys, partitions, ranks)?).collect())
+    })
+}
+
+#[pyfunction]
 pub(crate) fn unchanged_fields(rows: &Bound<'_, PyAny>) -> PyResult<Option<TableRows>> {
     compute(rows, |rows| {
         let mut found = Vec::new();
