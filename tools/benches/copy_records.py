@@ -3,12 +3,13 @@
     make bench NAME=copy
 
 The records have a key and a line of JSON. The times include the start of each command. kcat runs with its defaults, so
-it keeps neither timestamps nor headers, and writes no transactions.
+it keeps neither timestamps nor headers, and writes no transactions. The wheel's command also runs the nodes.
 """
 
 from __future__ import annotations
 
 import argparse
+import os
 import subprocess
 import sys
 import time
@@ -17,13 +18,14 @@ from pathlib import Path
 from statistics import median
 
 import headwater
-from compare_apache_kafka import REPOSITORY, Headwater, data_folder, machine, ratio
+from compare_apache_kafka import Headwater, data_folder, machine, ratio
 from results import record
 
 TOPIC = "orders"
 PARTITIONS = 6
 KCAT = "`kcat -C \\| kcat -P`"
 COPY = "`headwater copy`"
+COMMAND = Path(sys.executable).with_name("headwater")
 
 
 def fill(server: Headwater, records: int) -> None:
@@ -42,36 +44,44 @@ def with_kcat(source: str, target: str) -> None:
 
 
 def with_copy(source: str, target: str) -> None:
-    command = [sys.executable, "-m", "headwater", "copy", TOPIC, TOPIC, "--source", source, "-b", target, "--quiet"]
-    subprocess.run(command, check=True)
+    subprocess.run([COMMAND, "copy", TOPIC, TOPIC, "--source", source, "-b", target, "--quiet"], check=True)
+
+
+def clocks(*servers: Headwater) -> tuple[float, float, float]:
+    """Returns the real time, the CPU time of the commands that have ended, and that of the servers."""
+    times = os.times()
+    of_servers = sum(server.cpu_seconds() for server in servers)
+    return time.perf_counter(), times.children_user + times.children_system, of_servers
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--records", type=int, default=5_000_000, help="the size of the topic (default 5 million)")
     parser.add_argument("--rounds", type=int, default=3, help="how often each is measured (default 3)")
-    parser.add_argument("--binary", type=Path, default=REPOSITORY / "target/release/headwater", help="the server")
     arguments = parser.parse_args()
-    rates: dict[str, list[float]] = {KCAT: [], COPY: []}
+    seconds: dict[str, list[list[float]]] = {KCAT: [], COPY: []}
     with data_folder() as folder, ExitStack() as stack:
-        source = Headwater(arguments.binary, folder / "source", 1)
+        source = Headwater(COMMAND, folder / "source", 1)
         stack.callback(source.stop)
-        target = Headwater(arguments.binary, folder / "target", 1)
+        target = Headwater(COMMAND, folder / "target", 1)
         stack.callback(target.stop)
         admin = stack.enter_context(headwater.Admin(target.bootstrap))
         fill(source, arguments.records)
         for _ in range(arguments.rounds):
             for name, run in [(KCAT, with_kcat), (COPY, with_copy)]:
                 admin.create_topic(TOPIC, partitions=PARTITIONS)
-                began = time.perf_counter()
+                before = clocks(source, target)
                 run(source.bootstrap, target.bootstrap)
-                rates[name].append(arguments.records / (time.perf_counter() - began))
+                seconds[name].append([now - then for now, then in zip(clocks(source, target), before, strict=True)])
                 assert headwater.scan(TOPIC, target.bootstrap, value_format="bytes").count() == arguments.records
                 admin.delete_topics(TOPIC)
         print(f"{machine(folder)}. {arguments.records:,} records, medians of {arguments.rounds} rounds.\n")
-    print(f"| | records/s | compared with {KCAT} |\n|---|--:|--:|")
+    rates = {name: [arguments.records / real for real, _, _ in rounds] for name, rounds in seconds.items()}
+    print(f"| | records/s | compared with {KCAT} | CPU seconds of the command | of the nodes |\n|---|{'--:|' * 4}")
     for name, values in rates.items():
-        print(f"| {name} | {median(values):,.0f} | {'' if name == KCAT else ratio(values, rates[KCAT])} |")
+        _, own, of_nodes = map(median, zip(*seconds[name], strict=True))
+        compared = "" if name == KCAT else ratio(values, rates[KCAT])
+        print(f"| {name} | {median(values):,.0f} | {compared} | {own:.2f} | {of_nodes:.2f} |")
         record(name, "records/s", {"Rate": values})
 
 

@@ -65,7 +65,6 @@ benchmark-backup: .venv/release.stamp ## compare a backup and a restore with cp 
 	@$(PY) tools/benches/backup.py $(BENCH_ARGS)
 
 benchmark-copy: .venv/release.stamp ## compare `headwater copy` with a pipe of two kcats
-	@$(STEP) "headwater (release)" cargo build --release --locked -p headwater-cli
 	@$(PY) tools/benches/copy_records.py $(BENCH_ARGS)
 
 benchmark-mirror: .venv/tools.stamp kafka-jars ## compare a mirror with MirrorMaker 2; part of `kafka`
