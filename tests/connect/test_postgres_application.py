@@ -64,3 +64,35 @@ def test_a_source_never_becomes_a_synchronous_standby(pipeline, pg):
         assert "commits could wait for this pipeline" in pipeline.check(PostgresSource(url=pg.url, tables=["t"]))
     finally:
         set_standbys("")
+
+
+@pytest.mark.parametrize("has_slot", [True, pytest.param(False, marks=pytest.mark.slow)])
+def test_a_run_withdraws_all_tables_without_an_identity(pipeline, pg, has_slot):
+    pg(
+        "create table a (id int primary key); create table b (like a including all); create table c (like a including all)"
+    )
+    source = PostgresSource(url=pg.url, tables=["a", "b", "c"])
+    pipeline.run(source)
+    pg("alter table a drop constraint a_pkey; alter table b drop constraint b_pkey")
+    if not has_slot:
+        slots = "from pg_replication_slots where database = current_database()"
+        until(lambda: not pg(f"select {slots} and active"))
+        pg(f"select pg_drop_replication_slot(slot_name) {slots}")
+    with pytest.raises(PipelineError, match=r"`public\.a` has no replica identity.*`public\.b` was removed too"):
+        pipeline.run(source)
+    pg("delete from a; delete from b")
+    assert pg("select tablename from pg_publication_tables") == [("c",)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cure", ["key", "reset"])
+def test_updates_work_again_while_the_pipeline_is_stopped(pipeline, pg, cure):
+    pg("create table t (id int primary key); insert into t values (1)")
+    source = PostgresSource(url=pg.url, tables=["t"])
+    pipeline.run(source)
+    pg("alter table t drop constraint t_pkey")
+    if cure == "key":
+        pg("alter table t add primary key (id)")
+    else:
+        pipeline.reset(source)
+    assert pg("update t set id = 2 returning id") == [(2,)]

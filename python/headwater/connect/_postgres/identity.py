@@ -7,15 +7,19 @@ rules are about column lists and row filters, which our publications do not have
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from headwater.connect._connector import START_AGAIN, PipelineError
 from headwater.connect._sql.database import MARK, Postgres, quote_table
 from headwater.errors import ConfigError
 
-# Returns a table or a partition whose updates a publication would prevent, and the generated column if that is why.
+# Returns the tables whose updates a publication would prevent: the OID, the name of the table or of one of its
+# partitions, and the generated column if that is why.
 # Partitions do not inherit the replica identity. Unlike `pg_partition_tree`, this waits for no lock.
-_UNPUBLISHABLE = f"""with recursive tree(id) as (select {MARK}::oid union all
-        select inhrelid from tree, pg_inherits, pg_class c where inhparent = id and c.oid = inhrelid and relispartition)
-    select nspname || '.' || relname, generated
+_UNPUBLISHABLE = f"""with recursive tree(root, id) as (select id, id from unnest({MARK}::oid[]) id union all
+        select root, inhrelid from tree, pg_inherits, pg_class c
+        where inhparent = id and c.oid = inhrelid and relispartition)
+    select distinct on (root) root, nspname || '.' || relname, generated
     from tree join pg_class c on c.oid = id join pg_namespace n on n.oid = relnamespace
     left join pg_index on indrelid = id and indisvalid and indimmediate
         and case relreplident when 'd' then indisprimary when 'i' then indisreplident end,
@@ -23,7 +27,7 @@ _UNPUBLISHABLE = f"""with recursive tree(id) as (select {MARK}::oid union all
         where attrelid = id and attgenerated <> '' and not attisdropped
         and (relreplident = 'f' or attnum = any((indkey::int2[])[:indnkeyatts - 1]))
         and {MARK} and current_setting('server_version_num')::int >= 180000) g
-    where (relreplident <> 'f' and indrelid is null or generated is not null) and ({{}}) order by 1 limit 1"""
+    where (relreplident <> 'f' and indrelid is null or generated is not null) and ({{}}) order by 1, 2"""
 _IS_PUBLISHED_KIND = "relkind = 'r' and relpersistence = 'p'"
 
 
@@ -38,23 +42,28 @@ def check_identity(database: Postgres, table: str, oid: int, *, is_ours: bool) -
             hint="add a primary key that is not deferrable. Or give each partition, also later ones, `REPLICA IDENTITY "
             "FULL`, and name your own `publication`",
         )
-    for name, generated in database.execute(_UNPUBLISHABLE.format("true"), oid, is_ours):
+    for _, name, generated in database.execute(_UNPUBLISHABLE.format("true"), [oid], is_ours):
         problem, remedy = _describe(name, generated)
         raise ConfigError(f"{problem}, so PostgreSQL would reject its updates once it is published", hint=remedy)
 
 
-def withdraw_if_harmful(database: Postgres, publication: str, oid: int) -> None:
-    """Removes a table from our publication if a schema change has made its updates fail, and stops the pipeline."""
-    for name, generated in database.execute(_UNPUBLISHABLE.format(_IS_PUBLISHED_KIND), oid, True):
-        sql = f"""select prrelid::regclass::text from pg_publication_rel, pg_publication p
-            where prpubid = p.oid and pubname = {MARK} and prrelid = {MARK}"""
+def withdraw_if_harmful(database: Postgres, publication: str, oids: Iterable[int]) -> None:
+    """Removes the tables from our publication whose updates fail after a schema change, and stops the pipeline."""
+    harmful = database.execute(_UNPUBLISHABLE.format(_IS_PUBLISHED_KIND), list(oids), True).fetchall()
+    if not harmful:
+        return
+    sql = f"""select prrelid::regclass::text from pg_publication_rel, pg_publication p
+        where prpubid = p.oid and pubname = {MARK} and prrelid = {MARK}"""
+    for oid, _, _ in harmful:
         if table := database.value(sql, publication, oid):
             database.execute(f"alter publication {publication} drop table only {table}")
-        problem, remedy = _describe(name, generated)
-        raise PipelineError(
-            f"{problem}, so PostgreSQL would reject its updates. It was removed from the publication",
-            hint=f"{remedy}; {START_AGAIN}",
-        )
+    (_, name, generated), *others = harmful
+    problem, remedy = _describe(name, generated)
+    more = "".join(f". `{other}` was removed too" for _, other, _ in others)
+    raise PipelineError(
+        f"{problem}, so PostgreSQL would reject its updates. It was removed from the publication{more}",
+        hint=f"{remedy}; {START_AGAIN}",
+    )
 
 
 def _describe(table: str, generated: str | None) -> tuple[str, str]:

@@ -160,6 +160,8 @@ class PostgresSource(DatabaseConnector, Source):
         self._compared = context.position.get("compared", 0)
         with self._open() as database, self._open(replication=True) as replication:
             _check_slot_is_ours(database, context)
+            if phase and not self.publication:
+                withdraw_if_harmful(database, slot, context.position["tables"].values())
             if phase in (None, "snapshot"):
                 self._publish(database, slot)
                 yield Batch(position={"phase": "snapshot", "tables": self._oids})
@@ -198,9 +200,9 @@ class PostgresSource(DatabaseConnector, Source):
             if time.monotonic() >= compare_at:
                 described.update(self._oids.values())
                 compare_at = time.monotonic() + _VERIFY_SECONDS
-            if not self.publication:
-                for oid in described.intersection(self._oids.values()):
-                    withdraw_if_harmful(database, slot, oid)
+            if described and not self.publication:
+                # All tables, because a change of one of them may stop the pipeline.
+                withdraw_if_harmful(database, slot, self._oids.values())
             if layouts := self._compare_layouts(database, context, described):
                 yield Batch(position=layouts)
             described.clear()
