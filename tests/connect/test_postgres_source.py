@@ -12,7 +12,7 @@ from headwater.connect import PipelineError, PostgresSource, SqlSink
 from headwater.connect._postgres import replication as _replication
 from headwater.connect._postgres import source as _postgres
 from headwater.connect._postgres.source import _slot
-from headwater.connect._runner.topics import position_topic, put
+from headwater.connect._runner.topics import put
 from support import debezium
 from support.pipelines import Pipeline, interrupted
 from support.server import QUICK_GROUPS
@@ -322,7 +322,7 @@ def test_a_table_that_was_swapped_for_another_is_an_error(pipeline, pg, source):
 def test_a_database_that_went_back_in_time_is_an_error(pipeline, pg, source):
     pipeline.run(source)
     with headwater.Producer(pipeline.target) as producer:
-        put(producer, position_topic(pipeline.name), {"at": [2**50, 0]})
+        put(producer, f"_connect-{pipeline.name}.position", {"at": [2**50, 0]})
     with pytest.raises(PipelineError, match="restored"):
         pipeline.run(source)
 

@@ -8,7 +8,6 @@ import headwater
 import pytest
 from headwater import connect
 from headwater.connect import FileSource, LogSource, PipelineError, SqlSink, SqlSource
-from headwater.connect._runner.topics import position_topic, status_topic
 from support.pipelines import SqliteFile
 from support.server import QUICK_GROUPS
 from support.services import Postgres
@@ -43,7 +42,7 @@ def test_a_second_pipeline_with_the_same_name_is_rejected_and_the_first_continue
         pipeline.run(second)
     assert connect.status(pipeline.target)[pipeline.name].state == "stopped"
     # The position itself also knows its owner, as it must if a runner dies before its first report.
-    headwater.Admin(pipeline.target).delete_topics(status_topic(pipeline.name))
+    headwater.Admin(pipeline.target).delete_topics(f"_connect-{pipeline.name}.status")
     with pytest.raises(PipelineError, match="a different `url`"):
         pipeline.run(second)
     assert pipeline.run(first).records == 0
@@ -123,7 +122,7 @@ def test_the_login_is_not_part_of_the_identity():
 
 def test_foreign_records_are_reported_and_break_nothing(pipeline, tmp_path, broker):
     source = orders(tmp_path / "a", pipeline.name, 2)
-    topics = [position_topic(pipeline.name), status_topic(pipeline.name)]
+    topics = [f"_connect-{pipeline.name}.{kind}" for kind in ("position", "status")]
     for topic in topics:
         # Not compacted, so that it accepts records without a key.
         headwater.Admin(broker).create_topic(topic)

@@ -9,7 +9,6 @@ import psycopg2
 import pytest
 from headwater import connect
 from headwater.connect import FileSource, MqttSource, PostgresSource, SqlSource
-from headwater.connect._runner.topics import position_topic
 from support.waiting import until
 
 
@@ -53,7 +52,7 @@ def test_a_new_file_and_a_foreign_transaction(pipeline, tmp_path, check_wait):
     check_wait(source, "to stay unchanged")
     producer = headwater.Producer(pipeline.target, transactional_id=pipeline.name, transaction_timeout_ms=900_000)
     with producer, producer.transaction():
-        producer.send(position_topic(pipeline.name), "a", key="a").result()
+        producer.send(f"_connect-{pipeline.name}.position", "a", key="a").result()
         check_wait(source, ".position`, which may have an open transaction")
 
 

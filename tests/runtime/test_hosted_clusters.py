@@ -20,10 +20,11 @@ import headwater
 import pytest
 from headwater import connect, streams
 from headwater._runtime.clients import Clients
-from headwater._runtime.topics import TABLE_CONFIG, ensure_topic
+from headwater._runtime.topics import TABLE_CONFIG, ensure_topic, without_private_topics
 from headwater.connect._runner.topics import Cluster
 from headwater.errors import BrokerError, HeadwaterError
 from headwater.streams._runner.changelog import Restoration
+from support.pipelines import SqliteFile
 from support.proxies import CODES, Tunnel, _frames
 from support.server import QUICK_GROUPS
 from support.wire import APIS, _Codec
@@ -244,9 +245,36 @@ def test_a_copy_to_event_hubs_sends_small_requests(namespace):
 
 
 @event_hubs_only
-def test_a_pipeline_stops_on_event_hubs(namespace, tmp_path):
-    with pytest.raises(HeadwaterError, match="must start with a letter or a digit"):
-        connect.Runner({"files": connect.FileSource(path=str(tmp_path), topic="rows")}, **namespace[2]).catch_up()
+def test_pipelines_run_on_event_hubs(namespace, tmp_path):
+    broker, proxy, target = namespace
+    (tmp_path / "rows.jsonl").write_text('{"n":1}\n')
+    pipelines = {
+        "files": connect.FileSource(path=str(tmp_path), pattern="*.jsonl", topic="rows"),
+        "table": connect.SqlSink(url=f"sqlite:///{tmp_path}/db", topic="rows", table="t"),
+    }
+    for _ in range(2):
+        connect.Runner(pipelines, **target).catch_up()
+    assert SqliteFile(tmp_path / "db")("select n from t") == [(1,)]
+    assert sorted(connect.status(**target)) == ["files", "table"]
+    with headwater.Admin(broker) as admin:
+        assert without_private_topics(admin.list_topics()) == ["rows"]
+    connect.reset({"files": pipelines["files"]}, **target)
+    connect.Runner({"files": pipelines["files"]}, **target).catch_up()
+    assert len(values(broker, "rows")) == 2
+
+    proxy.is_standard = True
+    with pytest.raises(HeadwaterError, match="only supported in Premium or Dedicated"):
+        connect.Runner({"files": pipelines["files"]}, **target).catch_up()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("service", ["confluent"], indirect=True)
+def test_a_pipeline_keeps_its_position_at_an_address_like_that_of_event_hubs(namespace, tmp_path):
+    broker, _, target = namespace
+    (tmp_path / "rows.jsonl").write_text('{"n":1}\n')
+    for cluster in ({"cluster": broker}, target):
+        connect.Runner({"files": connect.FileSource(path=str(tmp_path), topic="rows")}, **cluster).catch_up()
+    assert len(values(broker, "rows")) == 1
 
 
 def test_the_lag_of_a_sink_needs_no_list_of_all_topics(service, broker, topic):

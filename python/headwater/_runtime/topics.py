@@ -19,7 +19,7 @@ TABLE_CONFIG: Mapping[str, Any] = {
 }
 _POLL_SECONDS = 0.02
 # The names that pipelines, `headwater copy` and jobs give to their own topics.
-_OF_PIPELINE = re.compile(r"_connect-.+\.(position|status)|headwater-copies")
+_OF_PIPELINE = re.compile(r"(_|headwater-)connect-.+\.(position|status)|headwater-copies")
 _OF_JOB = re.compile(r"(.+)-(changelog|task-assignment|definition|repartition-.+)")
 Batch = TypeVar("Batch")
 

@@ -14,7 +14,7 @@ from typing import Any
 from headwater import connect
 from headwater._terminal import printable
 from headwater.connect._config import read_tables
-from headwater.connect._runner.topics import Cluster, status_topic
+from headwater.connect._runner.topics import Cluster
 
 
 def main(
@@ -63,7 +63,7 @@ def _reset(cluster: str, config: dict[str, Any], file: str, names: Sequence[str]
         connect.reset(connect.load(file, *others), cluster, config=config)
     for name in removed:
         with closing(Cluster(cluster, config)) as opened:
-            opened.write(status_topic(name), {"status": None})
+            opened.write(opened.status_topic(name), {"status": None})
         print(
             f"warning: `{name}` is not in {file}, so only its status was cleared\n"
             "hint: to remove its position and any replication slot or MQTT session, put it back and reset it again",

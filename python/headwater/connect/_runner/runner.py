@@ -23,7 +23,7 @@ from headwater.connect._lake import LakeSink, run_lake
 from headwater.connect._runner.delivery import run_sink
 from headwater.connect._runner.identity import IDENTITY, Identity
 from headwater.connect._runner.status import Statuses, log
-from headwater.connect._runner.topics import Cluster, position_topic, put, status_topic
+from headwater.connect._runner.topics import Cluster, put
 from headwater.connect._runner.transfer import run_source, transactional_id
 from headwater.connect._runner.worker import TEXT_LENGTH_MAX, PipelineWorker
 from headwater.errors import ConfigError, HeadwaterError
@@ -138,8 +138,8 @@ def _problem(
     """Calls `action` unless the name belongs to another pipeline. Returns any error, without secrets."""
 
     def run() -> None:
-        if cluster.has(status_topic(name)):
-            Identity(name, connector).check_status(cluster.read(status_topic(name), log.warning))
+        if cluster.has(cluster.status_topic(name)):
+            Identity(name, connector).check_status(cluster.read(cluster.status_topic(name), log.warning))
         action(cluster, name, connector)
 
     try:
@@ -198,8 +198,8 @@ def reset(pipelines: Mapping[str, Connector], cluster: ClusterLike, *, config: M
 
 
 def _reset(cluster: Cluster, name: str, connector: Connector) -> None:
-    status = status_topic(name)
-    topic = position_topic(name)
+    status = cluster.status_topic(name)
+    topic = cluster.position_topic(name)
     cluster.create(status)
     cluster.write(status, {"owner": None})
     with cluster.clients.producer(transactional_id=transactional_id(name)) as producer, producer.transaction():

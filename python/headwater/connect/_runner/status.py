@@ -13,7 +13,7 @@ from headwater._display import html
 from headwater._runtime.waits import watched
 from headwater._terminal import logger, printable
 from headwater.connect._config import fits
-from headwater.connect._runner.topics import Cluster, status_topic
+from headwater.connect._runner.topics import Cluster
 from headwater.errors import AuthorizationError
 
 log = logger("headwater.connect")
@@ -143,7 +143,7 @@ def status(cluster: ClusterLike, *, config: Mapping[str, Any] | None = None) -> 
 def _last_report(cluster: Cluster, name: str) -> Status | None:
     warnings: list[str] = []
     try:
-        found = read_status(cluster.read(status_topic(name), warnings.append))
+        found = read_status(cluster.read(cluster.status_topic(name), warnings.append))
     except AuthorizationError as error:
         found = None
         warnings = [f"cannot read the status: {error.message}"]

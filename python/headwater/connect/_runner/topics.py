@@ -3,6 +3,7 @@
 `_connect-NAME.position` is written in transactions. `_connect-NAME.status` has the owner and its reports, and no
 transactions, so it can be read while a killed runner's transaction is open. Pipelines share no topic, so an ACL on a
 prefix such as `_connect-sales-` separates teams. A header marks our records, and all others are ignored and reported.
+On Event Hubs, the names start with `headwater-connect-`.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import json
 import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import cached_property
 from typing import Any
 
 from headwater._clients.types import ClusterLike
@@ -27,14 +29,6 @@ CLUSTER = "an answer from the cluster"
 _HEADER = ("headwater.connect", b"1")
 # Small segments, because the active one is never compacted.
 _COMPACTED = {"cleanup.policy": "compact", "segment.bytes": 1 << 20}
-
-
-def position_topic(name: str) -> str:
-    return f"_connect-{name}.position"
-
-
-def status_topic(name: str) -> str:
-    return f"_connect-{name}.status"
 
 
 def put(producer: Producer, topic: str, entries: Mapping[str, Any]) -> None:
@@ -79,6 +73,20 @@ class Cluster:
     def close(self) -> None:
         self.admin.close()
 
+    @cached_property
+    def prefix(self) -> str:
+        """The start of the names of our topics. The name of an event hub must start with a letter or a digit."""
+        # Another cluster can have an address like that of Event Hubs, and must keep its positions.
+        if is_event_hubs(self.clients.cluster) and not any(each.startswith("_connect-") for each in self.topics()):
+            return "headwater-connect-"
+        return "_connect-"
+
+    def position_topic(self, name: str) -> str:
+        return f"{self.prefix}{name}.position"
+
+    def status_topic(self, name: str) -> str:
+        return f"{self.prefix}{name}.status"
+
     def create(
         self,
         topic: str,
@@ -86,14 +94,8 @@ class Cluster:
         config: Mapping[str, Any] = _COMPACTED,
         chosen: Mapping[str, Any] | None = None,
     ) -> None:
-        try:
-            with waiting(CLUSTER):
-                ensure_topic(self.admin, topic, partitions, config, chosen=chosen)
-        except BrokerError as error:
-            if error.retriable or not topic.startswith("_") or not is_event_hubs(self.clients.cluster):
-                raise
-            hint = "the name of an event hub must start with a letter or a digit; run the pipeline on another cluster"
-            raise error.reworded(hint=hint) from None
+        with waiting(CLUSTER):
+            ensure_topic(self.admin, topic, partitions, config, chosen=chosen)
 
     def topics(self) -> list[str]:
         with waiting(CLUSTER):
@@ -104,7 +106,7 @@ class Cluster:
 
     def pipelines(self) -> list[str]:
         """Returns the names of the pipelines whose status topic the user may see."""
-        matches = (re.fullmatch(r"_connect-(.+)\.status", topic) for topic in self.topics())
+        matches = (re.fullmatch(rf"{self.prefix}(.+)\.status", topic) for topic in self.topics())
         return sorted(found[1] for found in matches if found)
 
     def end(self, topic: str) -> int:

@@ -27,7 +27,7 @@ from headwater.connect._connector import (
 )
 from headwater.connect._json import to_bytes
 from headwater.connect._runner.identity import IDENTITY
-from headwater.connect._runner.topics import CLOSE_SECONDS_MAX, CLUSTER, position_topic, put
+from headwater.connect._runner.topics import CLOSE_SECONDS_MAX, CLUSTER, put
 from headwater.connect._runner.worker import PipelineWorker
 from headwater.errors import AuthorizationError, BrokerError, HeadwaterError
 
@@ -54,6 +54,7 @@ class Output:
         # Entries of the position that the next transaction adds.
         self._pending: dict[str, Any] = {}
         self._bytes_max = worker.connector.record_bytes_max
+        self._position_topic = worker.cluster.position_topic(worker.name)
         self._topics: set[str] = set()
         self._is_open = False
         # The source, if it starts from the beginning and may have run in another cluster.
@@ -70,7 +71,7 @@ class Output:
     def take_over(self) -> Context:
         """Ends the transaction of the previous attempt or runner, and then reads the position."""
         worker = self._worker
-        topic = position_topic(self._worker.name)
+        topic = self._position_topic
         worker.cluster.create(topic)
         with waiting(CLUSTER):
             self._producer.init_transactions()
@@ -114,8 +115,8 @@ class Output:
         if self._new_source.on_data_loss == "fail":
             raise PipelineError(
                 problem,
-                hint=f"delete its topics and `_connect-{self._worker.name}.*` here and copy them together, or start "
-                'from the beginning with `on_data_loss="warn"`',
+                hint=f"delete its topics and `{self._worker.cluster.prefix}{self._worker.name}.*` here and copy them "
+                'together, or start from the beginning with `on_data_loss="warn"`',
             )
         self._worker.warn(problem)
 
@@ -127,7 +128,7 @@ class Output:
             if identity != self._identity:
                 self._pending |= {IDENTITY: identity, _FORMAT: POSITION_FORMAT}
                 self._identity = identity
-            put(self._producer, position_topic(self._worker.name), self._pending)
+            put(self._producer, self._position_topic, self._pending)
             self._pending = {}
 
     def _create(self, topic: str, defaults: Mapping[str, Any] | None = None) -> None:
@@ -203,7 +204,7 @@ class Output:
                 self._create(topic)
             self._producer.produce(topic, value, key=key, headers=headers, timestamp=timestamp)
             self.records += 1
-        put(self._producer, position_topic(self._worker.name), position or {})
+        put(self._producer, self._position_topic, position or {})
 
     def reject(self, record: BadRecord, hint: str | None = None) -> None:
         """Sends a dead letter, or stops a pipeline that has no topic for them."""

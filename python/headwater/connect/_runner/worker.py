@@ -27,7 +27,7 @@ from headwater._runtime.worker import Goal, Worker
 from headwater.connect._connector import Connector, PipelineError, Source
 from headwater.connect._runner.identity import IDENTITY, Identity
 from headwater.connect._runner.status import HEARTBEAT_SECONDS, Status, log
-from headwater.connect._runner.topics import CLOSE_SECONDS_MAX, Cluster, put, status_topic
+from headwater.connect._runner.topics import CLOSE_SECONDS_MAX, Cluster, put
 from headwater.errors import HeadwaterError
 
 REPORT_SECONDS = 1.0
@@ -59,7 +59,6 @@ class PipelineWorker(Worker):
         self.rounds = 0
         self.has_position = self.has_run = self._is_fenced = self._is_finished = False
         self._goals_of_round: list[Goal] = []
-        self._topic = status_topic(name)
         self._claim: str | None = None
         # The status topic has no other claim before this offset.
         self._checked_offset = 0
@@ -72,6 +71,10 @@ class PipelineWorker(Worker):
         self._group = Group(name_of_group, clients.cluster, clients.for_scans, self.warn) if name_of_group else None
         self._closing = threading.Event()
         self._reporter = threading.Thread(target=self._report, name=f"headwater-{name}-status", daemon=True)
+
+    @property
+    def _topic(self) -> str:
+        return self.cluster.status_topic(self.name)
 
     def start(self) -> None:
         self._reporter.start()
