@@ -1576,6 +1576,7 @@ class ExportPlan(Plan):
         *,
         needs: str | None = None,
         wraps_values: bool = False,
+        keeps_encodings: bool = False,
     ) -> Self: ...
     def recognize(self, *, keeps_mixed: bool = False) -> Formats:
         """Recognizes what the options leave open, from a sample of the records.
@@ -1857,6 +1858,8 @@ class RowDecoder:
         """Which fields of the keys and the values fill which columns, for `resume`."""
     def defaults(self) -> list[tuple[list[str], Any]]:
         """The path of each field of the values that gives older records a default, and that default."""
+    def keep_encodings(self) -> None:
+        """Leaves the values of a JSON Schema as Kafka Connect has encoded them. Call it before `resume`."""
     def resume(self, lineages: dict[str, str], columns: list[str], *, ignores_case: bool) -> None:
         """Makes renamed fields keep their columns in an existing table. Call it before the first record."""
     @staticmethod
