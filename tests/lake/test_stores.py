@@ -96,6 +96,7 @@ def test_files(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
     store.write("empty", b"")
     assert store.paths() == {odd, "empty", "_headwater/format"}
     assert (store.names("", "d"), store.names("day=1", "ä"), store.names("day=1", "b")) == (["day=1"], [odd[6:]], [])
+    assert (store.names("", "empty"), store.names("", "emptx")) == (["empty"], [])
     monkeypatch.setattr("headwater.lake._stores.bucket.READ_BYTES_MIN", 2)
     with store.open(odd) as file:
         assert (file.seek(0, os.SEEK_END), file.seek(0), file.read()) == (3, 0, b"two")

@@ -201,7 +201,11 @@ impl RemoteBucket {
     pub fn names<'a>(&'a self, folder: &'a str, start: &'a str) -> Answer<'a, Vec<String>> {
         Box::pin(async move {
             let parent = format!("{}{folder}{}", self.prefix, if folder.is_empty() { "" } else { "/" });
-            let prefix = format!("{parent}{start}");
+            let mut prefix = format!("{parent}{start}");
+            // The client for Azure leaves out a blob whose name equals the prefix.
+            if self.settings.cloud == Cloud::Azure && !start.is_empty() {
+                prefix.pop();
+            }
             let mut names = Vec::new();
             let mut page_token = None;
             loop {
@@ -215,7 +219,8 @@ impl RemoteBucket {
                 };
                 let paths =
                     page.result.objects.iter().map(|one| &one.location).chain(&page.result.common_prefixes);
-                names.extend(paths.filter_map(|path| path.as_ref().strip_prefix(&parent)).map(str::to_owned));
+                let listed = paths.filter_map(|path| path.as_ref().strip_prefix(&parent));
+                names.extend(listed.filter(|name| name.starts_with(start)).map(str::to_owned));
                 page_token = page.page_token.filter(|token| !token.is_empty());
                 if page_token.is_none() {
                     return Ok(names);
