@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import shutil
-import tempfile
 import time
-import weakref
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -16,10 +13,10 @@ from typing import TYPE_CHECKING, Any, Unpack
 from headwater._arguments.durations import Duration
 from headwater._clients.read_options import ReadOptions, TableOptions, accepts
 from headwater._clients.types import ClusterOrFiles
+from headwater._duckdb.databases import connect
 from headwater._duckdb.interruption import Interruption
 from headwater._duckdb.mistakes import explained
 from headwater._duckdb.planner import plan
-from headwater._duckdb.query import RESULT_DATABASE
 from headwater._duckdb.script import keyword, sets_zone, statements, without_internals, words
 from headwater._headwater import BackupSnapshot, is_backup, pinned, topic_names
 from headwater._process.extras import require
@@ -38,10 +35,11 @@ if TYPE_CHECKING:
 
 # DuckDB ends a read by not asking for more batches. So a statement with a limit gets small batches.
 SMALL_BATCH_ROWS = 8192
-THREADS_MAX = 256
 # How often a statement is run if an export keeps replacing the files that it reads.
 RUNS_MAX = 10
 _HALF_YEAR_SECONDS = 182 * 86_400
+# The first words of the statements that change no settings.
+_QUERIES = {"select", "from", "with", "values", "(", "pivot", "unpivot", "describe", "summarize", "show"}
 
 
 @accepts(TableOptions)
@@ -100,8 +98,10 @@ def sql(
     if not isinstance(params, Iterable | None) or isinstance(params, str | bytes):
         raise MisuseError(f"`params` expects a list or a dict, got {params!r}", hint=f"write `[{params!r}]`")
     lakes = [lake] if isinstance(lake, str | PathLike) else lake or []
-    session = Session(cluster, tables or {}, lakes, ReadOptions.of({**options, "sample": sample, "grace": grace}))
+    read_options = ReadOptions.of({**options, "sample": sample, "grace": grace})
     *earlier, last = statements(query) or [""]
+    is_one_query = not earlier and keyword(last) in _QUERIES
+    session = Session(cluster, tables or {}, lakes, read_options, is_one_query=is_one_query)
     for statement in earlier:
         session.run(statement)
     result = session.run(last, params)
@@ -130,7 +130,15 @@ class Session:
         has_read_json: whether a topic of any statement has had a `variant`.
     """
 
-    def __init__(self, cluster: Any, tables: Mapping[str, Any], lakes: Sequence[Any], options: ReadOptions) -> None:
+    def __init__(
+        self,
+        cluster: Any,
+        tables: Mapping[str, Any],
+        lakes: Sequence[Any],
+        options: ReadOptions,
+        *,
+        is_one_query: bool = False,
+    ) -> None:
         self.engine = require("duckdb", "sql")
         require("pyarrow", "sql")
         from headwater._duckdb.views import Views
@@ -148,7 +156,7 @@ class Session:
         self.has_read_json = False
         # Outside UTC, a time without a zone can be local or UTC, until the user sets a zone.
         self._needs_zone = _is_outside_utc()
-        self.connection = _connect(self.engine, options.threads)
+        self.connection = connect(self.engine, options.threads, is_one_query=is_one_query)
         self._views = Views(self.connection, tables)
         for name in tables.keys() - self._scans.keys():
             try:
@@ -257,23 +265,3 @@ def _is_outside_utc() -> bool:
     """Looks at both halves of the year. `time.altzone` would not do, because Windows also has one for UTC."""
     now = time.time()
     return any(time.localtime(moment).tm_gmtoff for moment in (now, now + _HALF_YEAR_SECONDS))
-
-
-def _connect(engine: Any, threads: object) -> duckdb.DuckDBPyConnection:
-    # By default, DuckDB would spill into the working directory.
-    spill = tempfile.mkdtemp(prefix="headwater-sql-")
-    # A name must not mean one of our own Python variables.
-    config = {"temp_directory": spill, "python_enable_replacements": False}
-    connection: duckdb.DuckDBPyConnection = engine.connect(config=config)
-    weakref.finalize(connection, shutil.rmtree, spill, ignore_errors=True)
-    connection.execute(f"SET TimeZone = 'UTC'; ATTACH ':memory:' AS {RESULT_DATABASE}")
-    # A failed search for bounds must not end the transaction of its statement. DuckDB 1.5 needs no setting for that.
-    with suppress(engine.CatalogException):
-        connection.execute("SET default_transaction_invalidation_policy = 'SYNTACTIC_ERRORS_DO_NOT_INVALIDATE'")
-    # Ignore an invalid value here, because the first scan reports it.
-    if isinstance(threads, int) and 1 <= threads <= THREADS_MAX:
-        connection.execute(f"SET threads = {threads:d}")
-    # The bar would be printed to stdout. Jupyter without ipywidgets has none, and rejects the setting.
-    with suppress(engine.InvalidInputException):
-        connection.execute("SET enable_progress_bar = false")
-    return connection

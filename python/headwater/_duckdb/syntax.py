@@ -65,6 +65,7 @@ VOLATILE = {
     *("current_connection_id", "current_query", "current_query_id", "current_transaction_id", "sleep_ms"),
     *("stats", "vector_type", "write_log"),
 }
+_builtin_scalars: set[str] = set()
 
 
 class Parser:
@@ -129,7 +130,15 @@ class Parser:
 
     @cached_property
     def _scalar_functions(self) -> set[str]:
-        """The scalar functions, and the macros that call nothing else."""
+        # Listing the functions takes longer than a small query. Without macros, they are the same for all connections.
+        if self._macros:
+            return self._list_scalar_functions()
+        if not _builtin_scalars:
+            _builtin_scalars.update(self._list_scalar_functions())
+        return _builtin_scalars
+
+    def _list_scalar_functions(self) -> set[str]:
+        """Returns the scalar functions, and the macros that call nothing else."""
         catalog = "SELECT DISTINCT lower(function_name), function_type, macro_definition FROM duckdb_functions()"
         functions = self._connection.execute(catalog).fetchall()
         others = _UNNESTING | {name for name, kind, _ in functions if kind in ("aggregate", "macro")}

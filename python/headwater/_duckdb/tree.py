@@ -34,7 +34,7 @@ def nodes(tree: Any, skipped: Sequence[str] = ()) -> Iterator[dict[str, Any]]:
         if isinstance(node, list):
             pending += node
         elif isinstance(node, dict):
-            pending += (child for name, child in node.items() if name not in skipped)
+            pending += [child for name, child in node.items() if type(child) in (dict, list) and name not in skipped]
             yield node
 
 

@@ -67,6 +67,7 @@ def _pip() -> str:
     return "%pip" if notebook.shell() else "pip"
 
 
+@cache
 def _requirements(extra: str) -> list[str]:
     """Returns the libraries of an extra, because pip would look up `headwater[extra]` on PyPI."""
     return [line.partition(";")[0].strip() for line in _metadata() if re.search(f"extra == .{extra}\\b", line)]
