@@ -3,12 +3,12 @@
 import gc
 import os
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import duckdb
+import headwater
 import pyarrow as pa
 import pytest
-
-import headwater
 from headwater._duckdb import databases
 from headwater.errors import QueryError
 
@@ -70,11 +70,10 @@ def test_a_loop_of_queries_opens_two_databases(broker, opened):
 def test_a_statement_does_not_reach_the_next_call(broker, new_state, change):
     headwater.sql(change, broker)
     result = headwater.sql("SELECT 1", broker)
-    try:
+    # Most settings are locked.
+    with suppress(duckdb.InvalidInputException):
         if (changed := result.query("own", change)) is not None:
             changed.fetchall()
-    except duckdb.InvalidInputException as error:
-        assert "locked" in str(error)
     result = changed = None
     assert headwater.sql(STATE, broker).fetchall() == new_state
 

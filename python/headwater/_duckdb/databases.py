@@ -47,8 +47,13 @@ _IS_EMPTY = """
 # By process id, because a child process lacks the threads of an inherited database.
 _idle: defaultdict[int, deque[duckdb.DuckDBPyConnection]] = defaultdict(lambda: deque(maxlen=IDLE_DATABASES_MAX))
 
+
+def _close_idle() -> None:
+    _idle[os.getpid()].clear()
+
+
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=lambda: _idle[os.getpid()].clear())
+    os.register_at_fork(before=_close_idle)
 
 
 def connect(engine: Any, threads: object, *, is_one_query: bool) -> duckdb.DuckDBPyConnection:
