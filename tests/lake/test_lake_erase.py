@@ -115,7 +115,7 @@ def test_conditions(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HEADWATER_HASH_SECRET", "a secret of some length")
     directory.send([ANN | {"to": {"id": 17}, "items": [{"sku": "a"}, {"sku": "b"}]}, BOB | {"to": {"id": 18}}])
     send_text(directory, '{"n": 2}', key="ann")
-    directory.export(hash="email")
+    directory.export(hash="email", keep=["__key", "__headers"])
     counts = {OF_ANN: 1, "to.id >= 17": 2, "to.id = 17 and n = 1": 0, "items.sku = b": 1, "__key = ann": 1}
     assert {text: lake.erase(directory.to, text, dry_run=True).rows for text in counts} == counts
     for text, problem in {"emial != x": "no column `emial`", "email ~ ann": "is hashed", "": "expects a field"}.items():

@@ -20,11 +20,17 @@ pytestmark = pytest.mark.strict_warnings
 SECRET = "a secret of some length"
 EMAIL = "ann@example.com"
 ORDER = {"email": EMAIL, "city": "Oslo", "to": {"zip": "0150", "email": EMAIL}, "items": [{"sku": 1, "email": EMAIL}]}
+EMAILS = ["email", "to.email", "items.email"]
 
 
 @pytest.fixture(autouse=True)
 def secret(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HEADWATER_HASH_SECRET", SECRET)
+
+
+@pytest.fixture(autouse=True)
+def no_headers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("support.lakes.HEADERS", [])
 
 
 def hashed(text: str) -> str:
@@ -68,7 +74,7 @@ def test_a_hash_does_not_depend_on_the_inferred_type(directory: Lake) -> None:
     assert directory.column("id") == expected
     assert directory.column("ids") == [[each] for each in expected]
     directory.send([{"id": 1.5}])
-    with pytest.raises(MisuseError, match="cannot hash `id`"):
+    with pytest.raises(CorruptRecordError, match="offset 2 is bad: cannot hash `id`"):
         directory.export()
 
 
@@ -119,12 +125,17 @@ def test_a_dropped_field_can_have_any_type_and_any_keys(directory: Lake) -> None
         ({"drop": "items[].email?"}, "expects a field"),
         ({"hash": "items.0.email?"}, "expects a field"),
         ({"drop": "email,phone?"}, "expects a field"),
-        ({"drop": "email?", "value_format": "string"}, "also have `value`"),
+        ({"drop": "other:email?"}, "no topic that matches `other`"),
+        ({"hash": "to"}, "cannot hash `to`, because it has objects"),
+        ({"drop": "email"}, "also have `to.email`"),
+        ({"drop": EMAILS, "filter": f"email != {EMAIL}"}, "would store its `filter`"),
+        ({"hash": EMAILS, "filter": "items.0.email ~ ann"}, "would store its `filter`"),
+        ({"drop": EMAILS, "filter": f"$ ~ {EMAIL}"}, "would store its `filter`"),
         ({"filter": "city"}, "`filter` expects"),
         ({"filter": "city = Oslo", "current_state": True}, "`filter`"),
         ({"drop": "email", "original_values": True}, "still have .* in `__value`"),
         ({"drop": "email?", "value_format": "bytes"}, "need values with fields"),
-        ({"drop": "to.email?", "value_schema": "to string, ..."}, "cannot reach inside"),
+        ({"drop": "to.email?", "value_schema": "to string, ...", "keep": ["email", "items"]}, "cannot reach inside"),
         ({"hash": "__offset?"}, "do not apply to `__offset`"),
         ({"drop": [""]}, "needs a field"),
     ],
@@ -134,6 +145,7 @@ def test_mistakes_store_nothing(directory: Lake, options: dict[str, Any], proble
     with pytest.raises(MisuseError, match=problem):
         directory.export(**options)
     assert not list(Path(directory.to).rglob("*.parquet"))
+    assert b"ann" not in stored_bytes(directory.to).replace(directory.to.encode(), b"")
 
 
 def test_rules_differ_between_topics(new_lake: Callable[..., Lake], tmp_path: Path) -> None:
@@ -159,7 +171,7 @@ def test_a_column_is_dropped_from_an_existing_table(local: Lake) -> None:
     local.export()
     with pytest.raises(MisuseError, match="already has `email` without a hash"):
         local.export(hash="email")
-    local.export(drop=["stray", "to.email"])
+    local.export(drop=["stray", "to.email"], keep=["email", "items"])
     assert "stray" not in lake.describe_table(local.to).columns
     local.send([ORDER | {"stray": 2}])
     local.export()
@@ -191,7 +203,7 @@ def test_retype_keeps_the_rules(directory: Lake) -> None:
 def test_the_current_state(directory: Lake) -> None:
     for n in range(2):
         send_text(directory, f'{{"n": {n}, "email": "{EMAIL}", "card": 1}}', key="k")
-        directory.export(current_state=True, hash="email", drop="card")
+        directory.export(current_state=True, hash="email", drop="card", keep="__key")
     assert directory.read().select(["n", "email"]).to_pylist() == [{"n": 1, "email": hashed(EMAIL)}]
     assert "card" not in directory.read().column_names
 
@@ -210,10 +222,10 @@ def test_a_sink(directory: Lake) -> None:
 
 def test_an_overwrite_forgets_no_rule(directory: Lake) -> None:
     directory.send([ORDER])
-    directory.export(drop="email", filter="city = Oslo")
+    directory.export(drop="email", keep=["to", "items"], filter="city = Oslo")
     with pytest.raises(MisuseError, match="would lack the rules for `email`; `city = Oslo`"):
         directory.export(overwrite=True)
-    assert directory.export(overwrite=True, hash="email", filter="city = Oslo").records == 1
+    assert directory.export(overwrite=True, hash=EMAILS, filter="city = Oslo").records == 1
 
 
 def test_a_dropped_parent_takes_its_selected_fields_along(new_lake: Callable[..., Lake]) -> None:
@@ -228,31 +240,107 @@ def test_a_dropped_parent_takes_its_selected_fields_along(new_lake: Callable[...
 @pytest.mark.parametrize(
     ("record", "options", "column"),
     [
-        ({"key": EMAIL}, {"hash": "to.email"}, "__key"),
-        ({"key": f"user:{EMAIL}"}, {"drop": "items"}, "__key"),
-        ({"key": f'{{"email": "{EMAIL}"}}'}, {"drop": "email", "key_format": "json"}, "__key"),
-        ({"key": EMAIL}, {"hash": "email", "current_state": True}, "__key"),
-        ({"headers": {"user": EMAIL}}, {"drop": "items.email"}, "__headers"),
+        ({"key": "7"}, {"hash": "id"}, "__key"),
+        ({"key": "7"}, {"hash": "id", "current_state": True}, "__key"),
+        ({"key": '{"user": 7}'}, {"drop": "id", "key_format": "json"}, "__key"),
+        ({"headers": {"user": "Nw=="}}, {"drop": "id"}, "__headers"),
     ],
 )
-def test_a_copy_in_the_key_or_a_header_stops_the_table(
+def test_keys_and_headers_need_a_rule(
     directory: Lake, record: dict[str, Any], options: dict[str, Any], column: str
 ) -> None:
     with headwater.Producer(directory.target) as producer:
-        producer.produce(directory.topic, json.dumps(ORDER), partition=0, **record)
-    with pytest.raises(MisuseError, match=f"would still have the values of .* in `{column}`"):
-        directory.export(**options)
+        producer.produce(directory.topic, {"n": 0, "id": 7}, partition=0, **record)
+        producer.flush()
+        with pytest.raises(MisuseError, match=f"`{column}` may repeat a dropped or hashed field"):
+            directory.export(**options)
+        assert directory.export(**options, keep=column).records == 1
+        producer.produce(directory.topic, {"n": 1, "id": 7}, partition=0, **record)
+    assert directory.export().records == 1
+    assert column in directory.read().column_names
+
+
+def test_the_key_of_a_later_tombstone(directory: Lake) -> None:
+    directory.send([{"email": EMAIL}])
+    directory.export(hash="email")
+    send_text(directory, None, key=EMAIL)
+    with pytest.raises(MisuseError, match="`__key` may repeat"):
+        directory.export()
+    directory.export(hash="__key")
+    assert directory.column("__key") == [None, hashed(EMAIL)]
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+def test_a_value_that_cannot_be_hashed_is_a_bad_record(directory: Lake) -> None:
+    dead = f"{directory.topic}-dead"
+    good = {"id": 1, "ids": [1]}
+    directory.send([good, good | {"id": 1.5}])
+    assert directory.export(hash=["id", "ids"], dead_letters=dead).dead_letters == 1
+    bad = [{"id": {EMAIL: 1}}, {"id": [EMAIL]}, {"id": 1.5}, {"ids": EMAIL}, {"ids": [1, {"a": EMAIL}]}]
+    # The inferred types differ if a commit has only bad values.
+    for records in (bad[:1], bad[1:2], bad[4:], [good, *bad]):
+        directory.send(records)
+        directory.export(dead_letters=dead)
+    assert directory.read().select(list(good)).to_pylist() == [{"id": hashed("1"), "ids": [hashed("1")]}] * 2
+    assert len(headwater.scan(dead, directory.target, value_format="bytes").to_arrow()) == 9
     assert EMAIL.encode() not in stored_bytes(directory.to)
-    assert directory.export(**options, columns=["__fields", column]).records == 1
 
 
-def test_a_short_value_is_only_a_copy_if_all_are(directory: Lake) -> None:
-    with headwater.Producer(directory.target) as producer:
-        for n in range(12):
-            producer.produce(directory.topic, {"user": n, "count": n % 3}, key=str(n), partition=0)
-    with pytest.raises(MisuseError, match="values of `user` in `__key`"):
-        directory.export(hash="user")
-    assert directory.export(drop="count").records == 12
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+@pytest.mark.parametrize(
+    "bad",
+    [
+        {EMAIL: 1},
+        {"seen": [{EMAIL: 1}]},
+        {"seen": {f"user{n}@example.com": 1 for n in range(300)} | {EMAIL: 1}},
+        {"seen": {f"user{n}": {EMAIL: 1} for n in range(300)}},
+        {"seen": [1, {"E-Mail": EMAIL}]},
+        {"seen": json.dumps({"user": {"email": EMAIL}})},
+    ],
+)
+def test_a_private_name_inside_another_field(directory: Lake, bad: dict[str, Any]) -> None:
+    directory.send([{"email": EMAIL}, bad])
+    with pytest.raises(CorruptRecordError, match=r"offset 0 is bad: .* has a key that is an email address") as stop:
+        directory.export(hash="email")
+    assert EMAIL not in str(stop.value)
+    assert directory.export(hash="email", dead_letters=f"{directory.topic}-dead").dead_letters == 1
+    assert EMAIL.encode() not in stored_bytes(directory.to)
+    if "seen" in bad:
+        directory.send([bad])
+        assert directory.export(keep="seen").records == 1
+        assert EMAIL.encode() in stored_bytes(directory.to)
+
+
+@pytest.mark.parametrize(
+    ("later", "problem"),
+    [
+        ({"user": {"e_mail": EMAIL}}, "also have `user.e_mail`"),
+        ({"to": EMAIL}, "cannot reach inside"),
+        ({"to": [EMAIL]}, "cannot reach inside"),
+    ],
+)
+def test_a_field_that_moves_stops_the_table(directory: Lake, later: dict[str, Any], problem: str) -> None:
+    directory.send([{"to": {"email": EMAIL}}])
+    directory.export(drop="to.email")
+    directory.send([later])
+    with pytest.raises(MisuseError, match=problem):
+        directory.export()
+    assert EMAIL.encode() not in stored_bytes(directory.to)
+
+
+def test_a_filter_may_test_whether_a_dropped_field_is_set(directory: Lake) -> None:
+    directory.send([{"email": EMAIL, "test": is_test} for is_test in (True, False)])
+    assert directory.export(drop=["email", "test"], filter="email != null and test != true").records == 1
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+def test_a_nested_field_is_dropped_beside_renamed_columns(directory: Lake) -> None:
+    directory.send([{"to": {"zip": 1, "Zip": 2, "card": 3}, "To": {"zip": 4, "name": 5}}])
+    directory.export()
+    directory.export(drop=["to.card", "To.name"])
+    directory.send([{"to": {"Zip": 6}}])
+    directory.export()
+    assert [list(each.values()) for each in directory.scan()["to"].to_pylist()] == [[1, 2], [None, 6]]
 
 
 def test_another_case_does_not_escape_a_rule(directory: Lake) -> None:
@@ -285,7 +373,7 @@ def test_what_wraps_a_field_does_not_hide_it(directory: Lake, value: Any, wrong:
     send_text(directory, json.dumps(value))
     with pytest.raises(MisuseError, match=f"also have `{right}`"):
         directory.export(drop=wrong)
-    assert directory.export(drop=right).records == 1
+    assert directory.export(drop=[right.replace("email", each) for each in EMAILS]).records == 1
 
 
 @pytest.mark.filterwarnings("ignore::RuntimeWarning")

@@ -33,6 +33,7 @@ from support.services import Service
 
 FORMATS = ["parquet", "iceberg", "delta"]
 S3_SERVER = REPOSITORY / ".cache" / "minio" / "bin" / "minio"
+HEADERS = [("h", b"v")]
 DAY_MS = 86_400_000
 MARCH_1_MS = 1_772_323_200_000
 # Values that need care in the name of a folder.
@@ -117,7 +118,7 @@ class Lake:
             for value in [{}] * values if isinstance(values, int) else values:
                 text = json.dumps({"n": self.sent} | value)
                 time_ms = MARCH_1_MS + days[self.sent % len(days)] * DAY_MS
-                producer.produce(self.topic, text, partition=self.sent % 2, timestamp=time_ms, headers=[("h", b"v")])
+                producer.produce(self.topic, text, partition=self.sent % 2, timestamp=time_ms, headers=HEADERS)
                 self.sent += 1
 
     def exporter(self, **options: Any) -> lake.Exporter:

@@ -51,6 +51,7 @@ class LakeSink(Connector):
     original_values: bool = False
     drop: str | list[str] | None = None
     hash: str | list[str] | None = None
+    keep: str | list[str] | None = None
     filter: str | list[str] | None = None
     group: str | None = None
     commit_records: int | None = None

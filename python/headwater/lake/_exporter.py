@@ -133,6 +133,7 @@ def export(
             existing table. `"shop.*:email"` only applies to these topics. It is an error if no topic has the field,
             unless it ends in `?`. The table keeps its rules, and stores no bad record. Needs pyarrow.
         hash: like `drop`, but stores the HMAC-SHA256 of each value, with the secret in `HEADWATER_HASH_SECRET`.
+        keep: what a table with `drop` or `hash` may store, although it could repeat their fields, such as "__key".
         filter: only export the records that match, as in `scan`. Each condition can begin with `TOPIC:`.
         overwrite: replace a local Parquet export instead of continuing it. Only for one topic, like `retype`.
         retype: first give the table the types that hold all its values, or those of `value_schema`, and repair its bad

@@ -19,7 +19,7 @@ from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._runtime.clients import Clients
 from headwater.errors import MisuseError
 from headwater.lake._formats.detection import Location
-from headwater.lake._rule_options import Rule, parse_rules
+from headwater.lake._rules.options import Rule, parse_rules
 from headwater.lake._state.partitioning import Partitioning, parse_partition_by
 from headwater.lake._tables.data_files import Encoding
 from headwater.lake._tables.table import Format
@@ -41,6 +41,7 @@ class WriteOptions:
     original_values: bool = False
     drop: str | Sequence[str] | None = None
     hash: str | Sequence[str] | None = None
+    keep: str | Sequence[str] | None = None
     filter: str | Sequence[str] | None = None
     overwrite: bool = field(default=False, metadata=_NOT_FOR_SINKS)
     retype: bool = field(default=False, metadata=_NOT_FOR_SINKS)
@@ -61,6 +62,7 @@ class ExportOptions(TableOptions, total=False):
     original_values: bool
     drop: str | Sequence[str] | None
     hash: str | Sequence[str] | None
+    keep: str | Sequence[str] | None
     filter: str | Sequence[str] | None
     overwrite: bool
     retype: bool
@@ -126,6 +128,7 @@ class Settings:
             rules=[
                 *parse_rules("drop", write.drop),
                 *parse_rules("hash", write.hash),
+                *parse_rules("keep", write.keep),
                 *parse_rules("filter", write.filter),
             ],
             retention_seconds=None if write.retention is None else seconds("retention", write.retention, DAY_SECONDS),

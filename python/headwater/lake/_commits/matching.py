@@ -13,8 +13,7 @@ import pyarrow as pa
 from headwater._headwater import FieldFilter, TableRows
 from headwater._sources.names import KEY_ERRORS, OPTIONAL_COLUMNS, VALUE_ERRORS
 from headwater.errors import MisuseError
-from headwater.lake._records.columns import field_paths
-from headwater.lake._state.rules import covers, digest
+from headwater.lake._state.rules import covers, digest, field_paths
 from headwater.lake._state.state import State
 
 _KEY = "__key"

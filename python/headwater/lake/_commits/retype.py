@@ -60,7 +60,7 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
         hashed = _hashed_columns(state)
         if not hashed:
             return retyping.rows(migration.rows(rows))
-        from headwater.lake._records.masking import overlaid
+        from headwater.lake._rules.masking import overlaid
 
         return overlaid(rows, retyping.rows(migration.rows(rows.convert(state.fields.without(hashed)))))
 
@@ -115,9 +115,9 @@ def _plan(
         # Numbers and times only become text if that type is chosen.
         texts = [name for name in becoming_text(state.fields, retyping.columns) if name not in kept]
         if not texts:
-            fields = with_rules(retyping.columns, state.reading.rules)
+            fields = with_rules(retyping.columns, state.reading.rules, state.fields)
             if hashed:
-                from headwater.lake._records.masking import overlaid_columns
+                from headwater.lake._rules.masking import overlaid_columns
 
                 fields = overlaid_columns(state.fields, fields)
             after = with_columns(state, table, found, fields)

@@ -10,19 +10,21 @@ from headwater._headwater import Plan, TableColumns
 from headwater._runtime.waits import interruptible, waiting
 from headwater.errors import HeadwaterError, MisuseError
 from headwater.lake._commits.transfer import Transfer
-from headwater.lake._records.columns import field_paths
-from headwater.lake._rule_options import Rule
-from headwater.lake._state.rules import covers, unreachable_error
+from headwater.lake._rules.options import Rule
+from headwater.lake._state.rules import covers, field_paths, unreachable_error
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import SLOW_SECONDS
 
 
 def check_rules(rules: Sequence[Rule], transfers: Sequence[Transfer]) -> None:
     """Raises a `MisuseError` for a rule that has no topic, or whose field is in none of its topics and tables."""
-    unseen = {rule: rule.required_fields for rule in rules if not rule.is_optional}
-    for rule in unseen:
-        if not any(rule.applies_to(each.topic) for each in transfers):
-            raise _error(rule, f"the export has no topic that matches `{rule.topics}`")
+    for rule in rules:
+        # An optional rule only waits for its field, and a rule for all topics also for these.
+        needs_topic = rule.topics != "*" or not rule.is_optional
+        if needs_topic and not any(rule.applies_to(each.topic) for each in transfers):
+            hint = "check the spelling; if the topic only appears later, create it first"
+            raise _error(rule, f"the export has no topic that matches `{rule.topics}`", hint)
+    unseen = {rule: rule.required_fields for rule in rules}
     seen: dict[Rule, set[str]] = {rule: set() for rule in unseen}
     # A later run finds its rules in the tables, and need not read a topic.
     for find in (_in_table, _in_topic):
@@ -40,7 +42,8 @@ def check_rules(rules: Sequence[Rule], transfers: Sequence[Transfer]) -> None:
         if fields:
             if parents := [path[:-1] for path in seen[rule] if path.endswith(".") and min(fields).startswith(path)]:
                 raise unreachable_error(min(parents))
-            raise _error(rule, f"no record of its topics has the field `{min(fields)}`")
+            later = "" if rule.option == "filter" else f"; if the field only appears later, write `{rule.text}?`"
+            raise _error(rule, f"no record of its topics has the field `{min(fields)}`", f"check the spelling{later}")
 
 
 def _stored(transfer: Transfer) -> State | None:
@@ -86,10 +89,7 @@ def _in_topic(transfer: Transfer, rules: list[Rule]) -> Iterator[tuple[Rule, set
         yield rule, fields
 
 
-def _error(rule: Rule, problem: str) -> MisuseError:
-    hint = "check the spelling"
-    if rule.option != "filter":
-        hint += f"; if the field only appears later, write `{rule.text}?`"
+def _error(rule: Rule, problem: str, hint: str) -> MisuseError:
     return MisuseError(
         f"`{rule.option}` has a rule for `{rule.text}`, but {problem}", hint=hint, arguments={rule.option: None}
     )

@@ -31,7 +31,7 @@ from headwater.lake._options import Settings, WriteOptions
 from headwater.lake._progress import Progress
 from headwater.lake._records.feed import Feed
 from headwater.lake._records.plans import Plans, ends_of, pin
-from headwater.lake._rule_options import rules_of_topic
+from headwater.lake._rules.options import rules_of_topic
 from headwater.lake._state.partitioning import Level, Partitioning
 from headwater.lake._state.reading import Reading
 from headwater.lake._state.state import State

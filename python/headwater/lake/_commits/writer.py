@@ -15,11 +15,10 @@ from headwater.lake._options import Settings
 from headwater.lake._progress import Progress
 from headwater.lake._records.bad_records import check_fits, naming_choices, warn_about_misfits
 from headwater.lake._records.column_warnings import warn_about_hidden_columns, warn_about_new_columns
-from headwater.lake._records.columns import field_paths
-from headwater.lake._records.feed import Feed, apply_rules
+from headwater.lake._records.feed import Feed
 from headwater.lake._records.plans import fetching
 from headwater.lake._records.recognition import warn_if_decodable
-from headwater.lake._state.rules import covers
+from headwater.lake._state.rules import covers, field_paths
 from headwater.lake._state.state import State
 from headwater.lake._tables.data_files import Commit, committing
 from headwater.lake._tables.folders import check_levels
@@ -67,7 +66,8 @@ class Writer:
                 for file in outdated:
                     commit.rewrite([file])
                 earlier = self.progress.dead_letters
-                commit.append(self._good_rows(_batches(records, with_records=has_dead_letters), records, after))
+                batches = _batches(records, with_records=has_dead_letters or bool(after.reading.rules))
+                commit.append(self._good_rows(batches, records, after))
                 commit.dead_letters = self.progress.dead_letters - earlier
         self._count(commit, before, after)
 
@@ -85,6 +85,11 @@ class Writer:
 
     def _check_commit(self, table: Table, records: ExportPlan, before: State, after: State) -> None:
         """Stops a commit that the table cannot take, and warns of what the user may not expect."""
+        if after.reading.rules:
+            # Only rules need pyarrow.
+            from headwater.lake._rules.leaks import check_columns
+
+            check_columns(table.state, after)
         if not self._send_dead_letters:
             check_fits(records, after)
         check_levels(after, is_new=table.state is None)
@@ -121,11 +126,17 @@ class Writer:
 
     def _good_rows(self, batches: Iterator[TableRows], records: ExportPlan, state: State) -> Iterator[TableRows]:
         """Yields and counts the rows for the table, and sends the dead letters."""
+        rules = state.reading.rules
+        if rules:
+            from headwater.lake._rules.leaks import with_leaks_marked
+            from headwater.lake._rules.masking import masked
         while True:
             with fetching(records), naming_choices(records, state):
                 rows = next(batches, None)
             if rows is None:
                 return
+            if rules:
+                rows = with_leaks_marked(rows, state, has_dead_letters=self._feed.has_dead_letters)
             bad: list[Any] = []
             if self._send_dead_letters:
                 rows, bad = rows.split_bad()
@@ -135,13 +146,8 @@ class Writer:
             self.progress = replace(
                 done, uncommitted=done.uncommitted + len(rows), dead_letters=done.dead_letters + len(bad)
             )
-            if rows and state.reading.rules:
-                # Only rules need pyarrow.
-                from headwater.lake._records.copies import check_no_copies
-
-                check_no_copies(rows, state)
             if rows:
-                yield apply_rules(rows, state.reading.rules)
+                yield masked(rows, rules, state.fields) if rules else rows
 
 
 def _batches(records: ExportPlan, *, with_records: bool) -> Iterator[TableRows]:

@@ -30,8 +30,8 @@ from headwater.lake._readers.pinning import pin_rows
 from headwater.lake._readers.selection import Bound, Selection
 from headwater.lake._readers.snapshot import Records, Snapshot, needed_fields
 from headwater.lake._records.columns import ERROR_COLUMNS
-from headwater.lake._records.feed import apply_rules
 from headwater.lake._records.plans import Plans
+from headwater.lake._rules.masking import masked
 from headwater.lake._state.rules import covers
 from headwater.lake._state.state import Flaw
 from headwater.lake._tables.table import DataFile
@@ -175,7 +175,7 @@ class TableSource(ProjectedSource):
         with self._rows.address.explaining_losses(self._rows.stored):
             for rows in records.source.batches() if records else ():
                 names = [name for name in rows.columns.names if name in needed.names] if rules else []
-                yield apply_rules(TableRows(pa.record_batch(rows).select(names)), rules) if names else rows
+                yield masked(TableRows(pa.record_batch(rows).select(names)), rules, needed) if names else rows
 
     def batches(self, expected_rows: int | None = None) -> Iterator[pa.RecordBatch]:
         whole = self._rows.whole

@@ -8,24 +8,18 @@ further limits only show once the new types are known. If `restricted` finds one
 
 from __future__ import annotations
 
-import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from headwater._headwater import Inference, Migration, TableColumns
 from headwater._process.extras import require
 from headwater._sources.names import ACTION, ALL_FIELDS, DECODED, KEY_ERRORS, TOMBSTONE, VALUE_ERRORS
 from headwater.errors import MisuseError
-from headwater.lake._messages import listed
-from headwater.lake._state.rules import Rules, covers
-from headwater.lake._state.state import State, only
+from headwater.lake._state.rules import Rules, field_names
+from headwater.lake._state.state import State
 from headwater.lake._tables.table import TableSchema
 
 ERROR_COLUMNS = VALUE_ERRORS + KEY_ERRORS
-_RAW_COLUMNS = (DECODED.value, "__key_bytes", *ERROR_COLUMNS)
-# The column of the values that are not objects.
-_WRAPPER = "value"
-_ENVELOPE_PARTS = re.compile(r"^(payload\.)?(before\.|after\.)?")
 _TEXT_TYPES = ("string", "variant")
 _NEITHER_NUMBER_NOR_TIME = (*_TEXT_TYPES, "boolean", "binary", "struct", "array", "map")
 
@@ -100,12 +94,13 @@ def next_columns(state: State, table: TableSchema, found: RecordTypes, *, stores
     if not state.reading.has_had_rows:
         state = state.with_schema(columns=TableColumns(), original_columns=None, inference=None, time_types={})
         state = state.with_reading(has_had_rows=found.has_rows)
-    state = _without_dropped(state)
-    stores_bad_rows = stores_bad_rows and not state.reading.rules
+    rules = state.reading.rules
+    if rules:
+        state = without_fields(state, [names for names, _ in field_names(state.fields) if rules.drops(".".join(names))])
+    stores_bad_rows = stores_bad_rows and not rules
     hidden = [*hidden_columns(state, found), *(() if stores_bad_rows else ERROR_COLUMNS)]
     migrated = Migration(state.schema.inference, _inference_after(state, found)).columns(state.fields)
-    fields = migrated.widen(with_rules(found.columns.without(hidden), state.reading.rules))
-    _check_rules(state, table, fields)
+    fields = migrated.widen(with_rules(found.columns.without(hidden), rules, state.fields))
     if found.has_rows and "__type" not in fields.names:
         state = state.with_schema(record_type=next(iter(state.schema.record_types), found.record_type))
     after = with_columns(state, table, found, fields)
@@ -117,7 +112,7 @@ def next_columns(state: State, table: TableSchema, found: RecordTypes, *, stores
 def with_columns(state: State, table: TableSchema, found: RecordTypes, fields: TableColumns) -> State:
     """Returns the state of a table that has these fields, and has seen the records."""
     known = types_by_name(fields)
-    new = types_by_name(with_rules(found.columns, state.reading.rules))
+    new = types_by_name(with_rules(found.columns, state.reading.rules, fields))
     time_types = {name: type for name, type in new.items() if "timestamp" in type or "duration" in type}
     time_types |= {name: type for name, type in state.schema.time_types.items() if name in known and name not in new}
     state = state.with_schema(inference=_inference_after(state, found), time_types=time_types)
@@ -137,102 +132,45 @@ def restricted(state: State, after: State, table: TableSchema, found: RecordType
     return state.with_schema(declared_types=declared, fixed_columns=(*state.schema.fixed_columns, *inexact))
 
 
-def with_rules(columns: TableColumns, rules: Rules) -> TableColumns:
-    """Returns the columns without the dropped fields, and with text for the hashed ones."""
+def with_rules(columns: TableColumns, rules: Rules, stored: TableColumns | None = None) -> TableColumns:
+    """Returns the columns that the rules leave in a table with the `stored` fields, by default these columns."""
     if not rules:
         return columns
     require("pyarrow", "lake")
-    from headwater.lake._records.masking import masked_columns
+    from headwater.lake._rules.masking import masked_columns
 
-    return masked_columns(columns, rules)
+    return masked_columns(columns, rules, stored or columns)
 
 
-def _without_dropped(state: State) -> State:
-    """Removes the fields that a new rule drops from the stored columns."""
-    schema = state.schema
-    fields = with_rules(schema.fields, Rules(state.reading.rules.dropped))
-    if fields.types() == schema.fields.types():
+def without_fields(state: State, paths: Collection[tuple[str, ...]]) -> State:
+    """Returns the state of a table that has never had these fields. Its files must then be written again."""
+    if not paths:
         return state
-    if schema.original_columns and fields.types() != only(schema.fields, fields.names).types():
-        raise MisuseError(
-            "cannot drop a nested field from a table that has renamed columns",
-            hint="drop the whole column, or export to a new table",
-        )
+    require("pyarrow", "lake")
+    from headwater.lake._rules.masking import columns_without
+
+    schema = state.schema
+    renamed = dict(zip(dict(field_names(schema.fields)), dict(field_names(schema.columns)), strict=True))
+    fields = columns_without(schema.fields, [".".join(path) for path in paths])
     return state.with_schema(
-        columns=schema.columns_of(fields) if schema.original_columns else fields,
+        columns=columns_without(schema.columns, [".".join(renamed[path]) for path in paths]),
         original_columns=schema.original_columns and fields,
+        inference=schema.inference and schema.inference.without(list(paths)),
+        fixed_columns=tuple(name for name in schema.fixed_columns if name in fields.names),
         declared_types={name: type for name, type in schema.declared_types.items() if name in fields.names},
+        time_types={name: type for name, type in schema.time_types.items() if name in types_by_name(fields)},
     )
-
-
-def _check_rules(state: State, table: TableSchema, fields: TableColumns) -> None:
-    """Rejects a table that would have a dropped or hashed value in another form."""
-    rules = state.reading.rules
-    if not rules:
-        return
-    arguments = dict.fromkeys(["drop", "hash", "columns", "original_values", "value_format", "exclude"])
-    if state.reading.has_had_rows and not state.reading.has_fields:
-        hint = "name their `value_format`, limit the rules to other topics with `TOPIC:`, or `exclude` this one"
-        raise MisuseError(
-            "`drop` and `hash` need values with fields, but these have none", hint=hint, arguments=arguments
-        )
-    if raw := [name for name in _RAW_COLUMNS if name in fields.names]:
-        raise MisuseError(
-            f"the table would still have the dropped or hashed fields in {listed([f'`{name}`' for name in raw])}",
-            hint="leave these out of `columns`, and omit `original_values`; if they are stored, add them to `drop`",
-            arguments=arguments,
-        )
-    identity = (
-        DECODED.partition,
-        DECODED.offset,
-        DECODED.timestamp,
-        ACTION,
-        *([DECODED.key] if state.has_keys else []),
-    )
-    if needed := [name for name in identity if any(covers(name, rule) for rule in rules.paths)]:
-        raise MisuseError(f"`drop` and `hash` do not apply to `{needed[0]}`", arguments=arguments)
-    _check_spellings(state, fields)
-    stored = table.state
-    if stored and stored.reading.has_had_rows:
-        new = rules.hashed - stored.reading.rules.hashed
-        if clear := [rule for rule in new if any(covers(rule, path) for path in field_paths(state.fields))]:
-            hint = "`drop` it, or export to a new table"
-            raise MisuseError(f"the table already has `{min(clear)}` without a hash", hint=hint, arguments=arguments)
-
-
-def _check_spellings(state: State, fields: TableColumns) -> None:
-    """Rejects a new field that only escapes a rule by its case or by what wraps it, unless the user has named it."""
-    reading = state.reading
-    rules = reading.rules.paths
-    is_wrapped = reading.wraps_values or reading.value_format == "string"
-    # A whole value in one text may be an object with any fields.
-    is_whole = is_wrapped and _WRAPPER in field_paths(fields, of_types=(*_TEXT_TYPES, "map"))
-
-    def means(rule: str, path: str) -> bool:
-        if is_whole and path == _WRAPPER:
-            return not rule.startswith("__")
-        names = {rule, f"{_WRAPPER}.{rule}" if is_wrapped else rule}
-        if isinstance(reading.envelope, str) and reading.envelope != "none":
-            names.add(_ENVELOPE_PARTS.sub("", rule))
-        return path.casefold() in map(str.casefold, names)
-
-    for path in sorted(field_paths(fields) - field_paths(state.fields) - {*(state.reading.columns or ())}):
-        similar = [rule for rule in rules if means(rule, path)]
-        if similar and not any(covers(rule, path) for rule in rules):
-            raise MisuseError(
-                f"the records also have `{path}`, to which the rule for `{min(similar)}` does not apply",
-                hint="add it to `drop` or `hash`; to store it, name it in `columns`",
-                arguments=dict.fromkeys(["drop", "hash", "columns"]),
-            )
 
 
 def _inference_after(state: State, found: RecordTypes) -> Inference | None:
     inference = found.inference or state.schema.inference
     if inference is None:
         return None
-    # A hash is text whatever its value was, and the names inside a dropped field can be data.
-    paths = state.reading.rules.paths
-    inference = inference.without_counts().without([*([path] for path in paths), *(path.split(".") for path in paths)])
+    inference = inference.without_counts()
+    if rules := state.reading.rules:
+        # A hash is text whatever its value was, and the names inside a dropped field can be data.
+        paths = [*([path] for path in rules.paths), *(path.split(".") for path in rules.paths)]
+        inference = inference.without([*paths, *rules.new_addresses(found.columns, state.fields).values()])
     return inference.only_of(state.reading.columns or ()) if state.reading.selects_fields else inference
 
 
@@ -244,13 +182,6 @@ def _check_chosen_json(old: TableColumns, new: TableColumns) -> None:
                 f"column `{'.'.join(path)}` cannot change from string to variant without changing values",
                 hint="keep it a `string`, or convert the stored values with `retype=True`",
             )
-
-
-def field_paths(columns: TableColumns, of_types: Sequence[str] | None = None) -> set[str]:
-    """Returns the fields of all levels as rules name them."""
-    types = columns.types()
-    paths = [path for path, type in types.items() if of_types is None or type in of_types]
-    return {".".join(name for at, name in enumerate(path) if types.get(path[:at]) != "array") for path in paths}
 
 
 def types_by_name(columns: TableColumns) -> dict[str, str]:

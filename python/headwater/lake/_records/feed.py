@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from headwater._clients.types import Offsets
-from headwater._headwater import ExportPlan, Loss, TableColumns, TableRows
+from headwater._headwater import ExportPlan, Loss, TableColumns
 from headwater._process import user_warnings
 from headwater._runtime.checkpoints import accept, describe_expired_keys, warn_of_loss
 from headwater._runtime.waits import waiting
@@ -20,7 +20,6 @@ from headwater.lake._records.plans import Plans, at_time, ends_of, fetching, pin
 from headwater.lake._records.recognition import recognized, with_known_formats
 from headwater.lake._state.partitioning import Partitioning
 from headwater.lake._state.reading import Reading, Unchosen, check_unchanged
-from headwater.lake._state.rules import Rules
 from headwater.lake._state.state import Current, Flaw, Position, Schema, State
 from headwater.lake._stores.store import SLOW_SECONDS
 from headwater.lake._tables.stored_rows import inexact_fields
@@ -213,15 +212,6 @@ class Feed:
             raise OffsetError(f"the topic `{state.topic}` was recreated while it was read", retriable=True)
         self.accept(records.losses, state)
         return records
-
-
-def apply_rules(rows: TableRows, rules: Rules) -> TableRows:
-    """Gives new records the form that `columns.with_rules` describes."""
-    if not rules:
-        return rows
-    from headwater.lake._records.masking import masked
-
-    return masked(rows, rules)
 
 
 def check_topic(state: State, topic: str) -> None:

@@ -230,7 +230,8 @@ class Reading:
                 )
 
     def to_json(self) -> JsonObject:
-        added = {"originals": self.has_originals, "filter": self.filter, "rules": self.rules and self.rules.to_json()}
+        rules = None if self.rules == Rules() else self.rules.to_json()
+        added = {"originals": self.has_originals, "filter": self.filter, "rules": rules}
         return {
             "values": {"format": self.value_format, "schema": _schema_to_json(self.value_schema)},
             "keys": {"format": self.key_format, "schema": _schema_to_json(self.key_schema)},

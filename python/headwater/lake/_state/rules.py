@@ -1,17 +1,22 @@
-"""The fields that a table drops or hashes. `_records/masking.py` applies this to rows."""
+"""The fields that a table drops or hashes. The package `_rules` applies this to rows."""
 
 from __future__ import annotations
 
 import hmac
 import os
+import re
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from headwater._headwater import TableColumns
 from headwater.errors import MisuseError
 from headwater.lake._state.document import Document, JsonObject
 
 SECRET_VARIABLE = "HEADWATER_HASH_SECRET"
 # Whoever guesses the secret can test whether a table has a given value.
 SECRET_LENGTH_MIN = 16
+# An email address identifies a person wherever it stands, also as the name of a field.
+ADDRESS = re.compile(r"""[^\s"'`@\\]+@[^\s"'`@\\]+\.[A-Za-z]{2,}""")
 
 
 @dataclass(frozen=True)
@@ -20,6 +25,8 @@ class Rules:
 
     dropped: frozenset[str] = frozenset()
     hashed: frozenset[str] = frozenset()
+    # What the table stores, although it may be a copy of one of those; see `_rules/leaks.py`.
+    kept: frozenset[str] = frozenset()
     # Identifies the secret of the hashes.
     fingerprint: str | None = None
 
@@ -30,11 +37,35 @@ class Rules:
     def paths(self) -> frozenset[str]:
         return self.dropped | self.hashed
 
+    def drops(self, path: str) -> bool:
+        return any(covers(rule, path) for rule in self.dropped)
+
+    def hashes(self, path: str) -> bool:
+        return any(covers(rule, path) for rule in self.hashed) and not self.drops(path)
+
+    def keeps(self, path: str) -> bool:
+        return any(covers(rule, path) for rule in self.kept)
+
+    def decide(self, path: str) -> bool:
+        return self.drops(path) or self.hashes(path) or self.keeps(path)
+
+    def reach_into(self, path: str) -> bool:
+        """Returns whether this field, or one inside it, is dropped or hashed."""
+        return any(covers(path, rule) for rule in self.paths)
+
+    def new_addresses(self, found: TableColumns, stored: TableColumns) -> dict[str, tuple[str, ...]]:
+        """Returns the `address_fields` that get no column."""
+        known = address_fields(stored)
+        return {
+            path: names for path, names in address_fields(found).items() if not (path in known or self.decide(path))
+        }
+
     def with_more(self, given: Rules) -> Rules:
         """Returns both. A table never loses a rule, because a forgotten option must not reveal a field."""
         if self.fingerprint and given.fingerprint not in (None, self.fingerprint):
             raise _other_secret_error()
-        return Rules(self.dropped | given.dropped, self.hashed | given.hashed, self.fingerprint or given.fingerprint)
+        fingerprint = self.fingerprint or given.fingerprint
+        return Rules(self.dropped | given.dropped, self.hashed | given.hashed, self.kept | given.kept, fingerprint)
 
     def secret(self) -> bytes:
         """Returns the secret of this table's hashes, or raises a `MisuseError`."""
@@ -44,17 +75,49 @@ class Rules:
         return secret
 
     def to_json(self) -> JsonObject:
-        return {"drop": sorted(self.dropped), "hash": sorted(self.hashed), "fingerprint": self.fingerprint}
+        paths = {"drop": sorted(self.dropped), "hash": sorted(self.hashed), "keep": sorted(self.kept)}
+        return {**paths, "fingerprint": self.fingerprint}
 
     @staticmethod
     def from_json(stored: Document) -> Rules:
-        dropped = frozenset(stored.array("drop", str))
-        return Rules(dropped, frozenset(stored.array("hash", str)), stored.optional("fingerprint", str))
+        return Rules(
+            dropped=frozenset(stored.array("drop", str)),
+            hashed=frozenset(stored.array("hash", str)),
+            kept=frozenset(stored.array("keep", str) if "keep" in stored.fields else ()),
+            fingerprint=stored.optional("fingerprint", str),
+        )
 
 
 def covers(rule: str, path: str) -> bool:
     """Returns whether a rule names a field, or one that has it inside."""
     return path == rule or path.startswith(f"{rule}.")
+
+
+def field_names(columns: TableColumns) -> Iterator[tuple[tuple[str, ...], str]]:
+    """Yields the path and the type of the fields of all levels. The elements of a list or a map have its path."""
+    types = columns.types()
+
+    def is_named(path: tuple[str, ...]) -> bool:
+        return types.get(path[:-1]) not in ("array", "map") and types.get(path[:-2]) != "map"
+
+    for path, type in types.items():
+        yield tuple(name for at, name in enumerate(path, 1) if is_named(path[:at])), type
+
+
+def field_paths(columns: TableColumns, of_types: Sequence[str] | None = None) -> set[str]:
+    """Returns the fields of all levels as rules name them."""
+    return {".".join(names) for names, type in field_names(columns) if of_types is None or type in of_types}
+
+
+def address_fields(columns: TableColumns) -> dict[str, tuple[str, ...]]:
+    """Returns the fields whose name has an email address, with the parts of their paths."""
+    return {".".join(names): names for names, _ in field_names(columns) if ADDRESS.search(names[-1])}
+
+
+def filtered_field(path: Sequence[str]) -> list[str]:
+    """Returns the field that a path in a filter names, without the positions in lists. Empty for the whole value."""
+    names = path[path[0] in ("__value", "$") :]
+    return [name for at, name in enumerate(names) if not (at and name.isdecimal())]
 
 
 def given_secret() -> bytes:
@@ -77,7 +140,7 @@ def fingerprint_of(secret: bytes) -> str:
 
 def unreachable_error(path: str) -> MisuseError:
     return MisuseError(
-        f"`{path}` has objects whose fields are not columns, so a rule cannot reach inside it",
+        f"`{path}` has other values than objects with columns, so a rule cannot reach inside it",
         hint=f"drop all of `{path}`, or name its fields as a `struct` in `value_schema`",
         arguments={"value_schema": None},
     )

@@ -116,6 +116,9 @@ pub(crate) struct Export {
     /// Replace these fields with their HMAC-SHA256, whose secret is in `HEADWATER_HASH_SECRET`; otherwise like `--drop`
     #[arg(long, value_name = "[TOPIC:]FIELD[,…]", value_delimiter = ',', help_heading = "Rules")]
     hash: Option<Vec<String>>,
+    /// Store these fields, although they could repeat a dropped or hashed one, such as `__key`
+    #[arg(long, value_name = "[TOPIC:]FIELD[,…]", value_delimiter = ',', help_heading = "Rules")]
+    keep: Option<Vec<String>>,
     /// Only export the records that match, such as `country = NO and amount > 0`; may be repeated
     #[arg(long, value_name = "[TOPIC:]CONDITION", help_heading = "Rules")]
     filter: Option<Vec<String>>,

@@ -1,4 +1,4 @@
-"""The options `drop`, `hash` and `filter`, each of whose rules can be limited to some topics."""
+"""The options `drop`, `hash`, `keep` and `filter`, each of whose rules can be limited to some topics."""
 
 from __future__ import annotations
 
@@ -8,10 +8,11 @@ from typing import Literal, NamedTuple
 
 from headwater._headwater import FieldFilter, selected_topics
 from headwater._process.extras import require
+from headwater._sources.names import DECODED
 from headwater.errors import MisuseError
-from headwater.lake._state.rules import Rules, fingerprint_of, given_secret
+from headwater.lake._state.rules import Rules, filtered_field, fingerprint_of, given_secret
 
-_Option = Literal["drop", "hash", "filter"]
+_Option = Literal["drop", "hash", "keep", "filter"]
 _SCOPED = re.compile(r"(?:([A-Za-z0-9._*-]+):)?\s*(.*?)\s*", re.DOTALL)
 # How other tools write paths and lists. Nothing else would notice that an optional rule with these never applies.
 _FOREIGN_PATH = re.compile(r"[,*\[]|^(\$|__value)?\.|\.(\d+)?(\.|$)")
@@ -33,8 +34,7 @@ class Rule(NamedTuple):
         """What one of its topics must have. Of a filter, these are its paths into the value, without positions."""
         if self.option != "filter":
             return set() if self.is_optional else {self.text}
-        paths = [path[path[0] in ("__value", "$") :] for path, *_ in FieldFilter(self.text).conditions]
-        fields = [path[:1] + [name for name in path[1:] if not name.isdecimal()] for path in paths]
+        fields = [filtered_field(path) for path, *_ in FieldFilter(self.text).conditions]
         return {".".join(names) for names in fields if names and names[0] != "__key"}
 
 
@@ -52,7 +52,9 @@ def parse_rules(option: _Option, given: str | Sequence[str] | None) -> list[Rule
             if path != text and _FOREIGN_PATH.search(path):
                 hint = "name one field in each rule, such as `email?`, or `items.email?` inside a list"
                 raise MisuseError(f"`{option}` expects a field, got `{text}`", hint=hint, arguments={option: None})
-            rules.append(Rule(option, topics or "*", path, is_optional=path != text))
+            # Only a rule that removes a field of the values can be misspelled with harm.
+            is_optional = path != text or option == "keep" or path in (DECODED.key, DECODED.headers)
+            rules.append(Rule(option, topics or "*", path, is_optional))
         else:
             raise MisuseError(f"`{option}` needs a field, such as `email` or `shop.*:email`", arguments={option: None})
     if option == "hash" and rules:
@@ -68,4 +70,5 @@ def rules_of_topic(rules: Sequence[Rule], topic: str) -> tuple[Rules, str | None
 
     hashed = frozenset(texts("hash"))
     fingerprint = fingerprint_of(given_secret()) if hashed else None
-    return Rules(frozenset(texts("drop")), hashed, fingerprint), " and ".join(texts("filter")) or None
+    stored = Rules(frozenset(texts("drop")), hashed, frozenset(texts("keep")), fingerprint)
+    return stored, " and ".join(texts("filter")) or None
