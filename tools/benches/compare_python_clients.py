@@ -244,11 +244,13 @@ def consume_headwater(bootstrap: str, topic: str, partitions: int, count: int, *
 def consume_confluent(bootstrap: str, topic: str, partitions: int, count: int) -> int:
     from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 
-    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "bench", "enable.auto.commit": False})
+    # By default, librdkafka stops fetching for a second whenever its queue is full.
+    settings = {"group.id": "bench", "enable.auto.commit": False, "fetch.queue.backoff.ms": 10}
+    consumer = Consumer({"bootstrap.servers": bootstrap, **settings})
     consumer.assign([TopicPartition(topic, p, OFFSET_BEGINNING) for p in range(partitions)])
     seen = checksum = 0
     while seen < count:
-        for r in consumer.consume(10_000, timeout=10):
+        for r in consumer.consume(min(count - seen, 10_000), timeout=10):
             checksum += len(r.value()) + (r.key() is not None) + (r.offset() & 1) + (r.timestamp()[1] & 1)
             seen += 1
     consumer.close()
