@@ -11,6 +11,9 @@ benchmark-%:
 	@echo 'hint: `make bench NAME=list` lists the benchmarks' >&2
 	@exit 1
 
+benchmark-features: .venv/release.stamp .venv/benches.stamp .venv/spark.stamp programs spark-jars ## time every feature beside its alternative, and rank the gaps
+	@$(PY) tools/benches/features.py $(BENCH_ARGS)
+
 benchmark-clients: .venv/release.stamp .venv/benches.stamp ## compare the Python client and the decoders with other libraries
 	@$(PY) tools/benches/compare_python_clients.py $(BENCH_ARGS)
 	@$(PY) tools/benches/decoding.py

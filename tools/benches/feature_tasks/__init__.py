@@ -1,0 +1,1 @@
+"""The tasks of features.py, one module for each group of interfaces."""
