@@ -17,6 +17,7 @@ RECORDS = [
     '{"zip":"01234","city":"Köln","day":"2012-01-02","rain":1.5,"open":true}',
     '{"zip":"99999","city":"Oslo","day":"2012-01-13","rain":null,"open":false}',
 ]
+JOINED = CLEAN.replace("99999", "zip,city,day,rain,open\n99999")
 GERMAN = "zip;city;day;rain;open\n01234;Köln;02.01.2012;1,5;TRUE\n99999;Oslo;13.01.2012;;FALSE\n"
 
 
@@ -69,6 +70,11 @@ SAVED = {
     "month first": CLEAN.replace("2012-01-02", "1/2/2012").replace("2012-01-13", "1/13/2012"),
     "day first": CLEAN.replace("2012-01-02", "02/01/2012").replace("2012-01-13", "13/01/2012"),
     "names of months": CLEAN.replace("2012-01-02", "Jan 2 2012").replace("2012-01-13", "13-Jan-2012"),
+    "short years": CLEAN.replace("2012-01-02", "1/2/12").replace("2012-01-13", "1/13/12"),
+    "short years and names": CLEAN.replace("2012-01-02", "02-Jan-12").replace("2012-01-13", "13-Jan-12"),
+    "joined": JOINED,
+    "joined with boms": JOINED.replace("zip", '\ufeff"zip"'),
+    "joined with spaces": JOINED.replace(",", ", "),
     "gzip": gzip.compress(CLEAN.encode()),
 }
 
@@ -98,6 +104,10 @@ def test_another_encoding_must_be_named(read, encoding):
         (["NO", "YES", "T"], ['"NO"', '"YES"', '"T"']),
         (["NA", "DE", ""], ['"NA"', '"DE"', "null"]),
         (["1.2.3", "1.2.10"], ['"1.2.3"', '"1.2.10"']),
+        (["13/01/12", "01/02/99"], ['"2012-01-13"', '"1999-02-01"']),
+        (["1/2/62", "n/b"], ['"1/2/62"', '"n/b"']),
+        (["NULL", "Doe", "Null", "NA"], ["null", '"Doe"', '"Null"', '"NA"']),
+        (["NULL", "DOE"], ['"NULL"', '"DOE"']),
         (["31.02.2012"], ['"31.02.2012"']),
         (["2012-01-02 08:26+01:00", "2012-01-02"], ['"2012-01-02T08:26:00+01:00"', '"2012-01-02"']),
         (["01/01/2012", "NA"], ['"2012-01-01"', "null"]),
@@ -112,6 +122,11 @@ def test_types(column, fields, expected):
     ("field", "separator", "option", "results"),
     [
         ("01/02/2012", ",", "date_order", {"day-first": '"2012-02-01"', "month-first": '"2012-01-02"'}),
+        ("1/2/12", ",", "date_order", {"day-first": '"2012-02-01"', "month-first": '"2012-01-02"'}),
+        ("13/01/12", ",", "date_order", {"day-first": '"2012-01-13"'}),
+        ("13.01.12", ";", "date_order", {"day-first": '"2012-01-13"'}),
+        ("10-10-10", ",", "date_order", {"day-first": '"2010-10-10"'}),
+        ("7/13/62", ",", "date_order", {"month-first": '"2062-07-13"'}),
         ("1,234", ",", "decimal", {".": "1234", ",": "1.234"}),
         ("1.234", ";", "decimal", {".": "1.234", ",": "1234"}),
         ("1,5", ",", "decimal", {".": '"1,5"', ",": "1.5"}),
@@ -126,7 +141,7 @@ def test_what_is_ambiguous_names_the_column_and_the_option(column, field, separa
 
 def test_the_marker_among_numbers_is_null_in_text_but_not_among_codes(read):
     assert read("mass,sex,land\nNA,NA,NA\n1,male,DE\n")[0] == '{"mass":null,"sex":null,"land":"NA"}'
-    assert read("mass,name\nNA,NULL\n1,Doe\n")[0] == '{"mass":null,"name":"NULL"}'
+    assert read("mass,name\nNA,NULL\n1,DOE\n")[0] == '{"mass":null,"name":"NULL"}'
     assert read("mass,name\n2,NA\n1,Doe\n")[0] == '{"mass":2,"name":"NA"}'
 
 
@@ -144,6 +159,19 @@ def test_the_last_row_and_the_last_file_decide(read, monkeypatch, kept_bytes):
     assert [json.loads(value)["n"] for value in values] == [*range(5000), 1.5, 7]
     assert values[0] == '{"n":0,"zip":"1","day":"2012-02-01","text":"x"}'
     assert json.loads(values[-2])["text"] == "a,b"
+
+
+@pytest.mark.parametrize("text", [SAVED["mixed line ends"], SAVED["last comma in rows"], SAVED["gzip"]], ids=range(3))
+def test_a_large_file_gives_the_same_records(read, monkeypatch, text):
+    monkeypatch.setattr(csv_file, "_LARGE_CHARACTERS", 0)
+    assert read(text) == RECORDS
+
+
+def test_quotes_in_a_large_file(read, monkeypatch):
+    monkeypatch.setattr(csv_file, "_LARGE_CHARACTERS", 0)
+    assert read('a,b\n1,"x\ny"\n') == ['{"a":1,"b":"x\\ny"}']
+    with pytest.raises(MisuseError, match="a quote is never closed"):
+        read('a,b\n1,5" disk\n"x,1\n2,y\n')
 
 
 def test_chosen_types_and_nulls(read):
@@ -170,7 +198,11 @@ def test_chosen_types_and_nulls(read):
         ('a,b\n1,"x\r\n""y"""\n2,5" disk\n', [{"a": 1, "b": 'x\r\n"y"'}, {"a": 2, "b": '5" disk'}]),
         ('a\tb\n"Al" Y\t1\n', [{"a": '"Al" Y', "b": 1}]),
         ('name\n"Doe, J"\nRoe\n', [{"name": "Doe, J"}, {"name": "Roe"}]),
-        (",a,a\n0,1,2\n", [{"column1": 0, "a": 1, "a_2": 2}]),
+        (",a,a\n0,1,2\n,a,a\n", [{"column1": 0, "a": 1, "a_2": 2}]),
+        ("n\n1\nn\n2\n", [{"n": 1}, {"n": 2}]),
+        ("word\nword\nwork\n", [{"word": "word"}, {"word": "work"}]),
+        ("a,b\na,c\nb,b\n", [{"a": "a", "b": "c"}, {"a": "b", "b": "b"}]),
+        ("0,1\n0,1\n1,0\n", [{"0": 0, "1": 1}, {"0": 1, "1": 0}]),
         ("land,1990,1991\nNO,1,2\n", [{"land": "NO", "1990": 1, "1991": 2}]),
     ],
 )
@@ -188,6 +220,7 @@ def test_no_row_or_field_is_lost(read, text, expected):
         ('a,b\n1,5" disk\n"x,1\n2,y\n', "a quote is never closed"),
         ('a,b\n1,2\n2,"y', "a quote is never closed"),
         ('a,b\n1,"x"y\n2,3\n', "line 2.*a quote is misplaced"),
+        ("a,b\n1,2\nb,a\n3,4\n", "a later header has the columns in another order: `b,a`"),
         (gzip.compress(CLEAN.encode())[:-12], "cut off"),
     ],
 )
@@ -201,7 +234,7 @@ def test_the_header_can_be_given(read):
         read("5.1,setosa\n4.9,setosa\n")
     assert read("5.1,setosa\n", name="iris.data", columns=["x", "kind"]) == ['{"x":5.1,"kind":"setosa"}']
     assert read("made,today\n\nand,so\n\nx,5\n1,2\n", header_line=5) == ['{"x":1,"5":2}']
-    assert read("x,y\n1,2\n", header_line=1, columns=["a", "b"]) == ['{"a":1,"b":2}']
+    assert read("x,y\n1,2\nx,y\n", header_line=1, columns=["a", "b"]) == ['{"a":1,"b":2}']
 
 
 def test_a_name_is_no_pattern_for_duckdb(read, tmp_path):
@@ -210,7 +243,6 @@ def test_a_name_is_no_pattern_for_duckdb(read, tmp_path):
 
 
 def test_only_csv_needs_an_extra(broker, topic, tmp_path, monkeypatch):
-    csv_file._libraries.cache_clear()
     monkeypatch.setitem(sys.modules, "duckdb", None)
     for name, text in {"a.csv": "a\n1\n", "a.json": '[{"a": 1}]'}.items():
         (tmp_path / name).write_text(text)

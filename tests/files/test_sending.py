@@ -3,6 +3,9 @@
 import asyncio
 import gzip
 import json
+import random
+import signal
+import socket
 from datetime import UTC, date, datetime
 from decimal import Decimal
 
@@ -12,8 +15,9 @@ import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from headwater._files import reader
-from headwater.errors import MisuseError
+from headwater._files import cli, reader, sending
+from headwater._headwater import ParquetRows
+from headwater.errors import ConnectionFailedError, MisuseError, TimedOutError
 from headwater.testing import fresh_topic
 from support import server
 
@@ -134,6 +138,26 @@ def test_parquet_of_other_programs(send):
     assert send("frame.parquet.gzip")[0].json() == {"n": 1}
 
 
+def test_parquet_is_read_by_pages_not_by_row_groups():
+    sink = pa.BufferOutputStream()
+    table = pa.table({"n": [random.Random(number).randbytes(100) for number in range(5000)]})
+    pq.write_table(table, sink, data_page_size=10_000, write_batch_size=10, use_dictionary=False)
+    file = sink.getvalue().to_pybytes()
+    sizes = []
+
+    def read(start, end):
+        sizes.append(end - start)
+        if sum(sizes) > len(file) / 2:
+            raise OSError("the disk is gone")
+        return file[start:end]
+
+    batches = ParquetRows(len(file), read, 100)
+    assert len(next(batches)) == 100
+    assert sum(sizes) < len(file) / 10
+    with pytest.raises(OSError, match="the disk is gone"):
+        list(batches)
+
+
 def test_a_table_equals_that_of_pandas(broker, topic, send, write):
     write("a.csv", 'name,mpg,cylinders,sold\n"ford, t",18.5,8,True\nfiat,NA,4,False\nNO,1e1,6,True\n')
     send("a.csv")
@@ -147,7 +171,12 @@ def test_keys_and_timestamps(send, write):
     assert [(record.key, record.timestamp) for record in sent] == [(b"7", TIMESTAMPS[0])] * len(times)
     with pytest.raises(MisuseError, match=r"(?s)row 1: there is no field `id`.*the row has `user`, `at`"):
         send("a.json", key="id")
-    for at, problem in {"1969-12-31": "before 1970", 2012: "not a time", "1/2/2012": "`date_order="}.items():
+    for at, problem in {
+        "1969-12-31": "before 1970",
+        2012: "not a time",
+        "1/1/12": "`date_order=",
+        "1/2/2012": "`date_order=",
+    }.items():
         with pytest.raises(MisuseError, match=problem):
             send(write("b.json", json.dumps({"at": at})), timestamp="at")
     assert send("b.json", timestamp="at", date_order="month-first")[0].timestamp == 1325462400000
@@ -231,6 +260,13 @@ def test_wrong_arguments(send, write):
     for files, problem in {".": "is a directory", "https://example.invalid/a.csv": "not a local file"}.items():
         with pytest.raises(MisuseError, match=problem):
             send(files)
+    with pytest.raises(MisuseError, match="an empty list"):
+        send([])
+
+
+def test_swapped_arguments(broker, write):
+    with headwater.Producer(broker) as producer, pytest.raises(FileNotFoundError, match="the topic comes first"):
+        producer.send_file(write("a.csv", "a\n1\n"), "cars")
 
 
 def test_asyncio(broker, topic, write, records):
@@ -268,6 +304,43 @@ def test_the_command(broker, topic, write, records):
     assert done.stderr.decode().strip() == f"produced 1 record to `{topic}`"
     (record,) = records()
     assert (record.key, record.timestamp, record.json()["id"]) == (b"7", TIMESTAMPS[0], "7")
+
+
+def run_command(address, topic, files):
+    return cli.main(topic=topic, files=files, connection={"cluster": address, "config": {}}, settings={}, quiet=True)
+
+
+def test_the_command_does_not_wait_long_for_a_missing_broker(write, monkeypatch):
+    timeouts = []
+
+    def impatient_admin(cluster, config):
+        timeouts.append(config["default.api.timeout.ms"])
+        return headwater.Admin(cluster, config={"default.api.timeout.ms": 200})
+
+    monkeypatch.setattr(cli, "Admin", impatient_admin)
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        with pytest.raises((ConnectionFailedError, TimedOutError), match="`headwater start`"):
+            run_command(f"127.0.0.1:{closed.getsockname()[1]}", "t", [write("a.jsonl", LINES)])
+    assert timeouts == [4000]
+
+
+def test_ctrl_c_within_a_batch_gives_the_exact_count(broker, topic, write, records, *, monkeypatch, capsys):
+    class Interrupting:
+        """Is unpacked as the arguments of `send_arrow`."""
+
+        keys = sending.COLUMNS.keys
+
+        def __getitem__(self, name):
+            if name == "value":
+                signal.raise_signal(signal.SIGINT)
+            return name
+
+    monkeypatch.setattr(sending, "COLUMNS", Interrupting())
+    with pytest.raises(KeyboardInterrupt):
+        run_command(broker.bootstrap_servers, topic, [write("a.jsonl", LINES), write("b.jsonl", LINES)])
+    assert f"interrupted after 2 records to `{topic}`" in capsys.readouterr().err
+    assert len(records()) == 2
 
 
 def test_stdin_takes_only_lines(broker, topic, records):

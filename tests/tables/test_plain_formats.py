@@ -183,9 +183,12 @@ def test_csv_as_people_write_it(read: Read) -> None:
 @pytest.mark.parametrize(
     ("schema", "first", "is_header"),
     [
-        (WEATHER, "Stadt,Grad", True),
+        ("city string, low double, high double", "Stadt,von,bis", True),
+        ("city string, low double, high double", "Oslo,error,error", False),
+        (WEATHER, "Oslo,warm", False),
+        (WEATHER, "City,Grad", True),
         (WEATHER, '"Town", "Degrees (C)"', True),
-        ("row long, degrees double", ",temperature", True),
+        ("row long, temp double", ",temperature", True),
         ("order_id string, city string", "Order ID,City", True),
         (WEATHER, "Oslo,NA", False),
         (WEATHER, "Oslo,Infinity", False),
@@ -199,6 +202,12 @@ def test_the_first_line_may_be_a_header(broker: Any, topic: str, schema: str, fi
     fill(broker, topic, [first])
     scan = headwater.scan(topic, broker, value_format="csv", value_schema=schema, bad_rows="column")
     assert scan.count() == (not is_header)
+
+
+def test_a_first_line_that_may_be_bad_or_a_header_names_the_choice(broker: Any, topic: str) -> None:
+    fill(broker, topic, ["Oslo,warm", "Rome,20"])
+    with pytest.raises(CorruptRecordError, match=r"(?s)offset 0.*if this line is a header.*`value_schema`.*`bad_rows="):
+        headwater.scan(topic, broker, value_format="csv", value_schema=WEATHER).to_arrow()
 
 
 @pytest.mark.parametrize("options", [{}, {"value_schema": WEATHER}])

@@ -14,7 +14,7 @@ import tempfile
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -38,6 +38,14 @@ _BATCH_ROWS_MAX = 16_384
 _SMALL_BYTES = 256 << 10
 _SMALL_FILES_MAX = 100
 _COLUMNS_MAX = 20_000
+# A larger file gets a database of its own, with several threads and a limit on its memory.
+_LARGE_CHARACTERS = 8 << 20
+_THREADS = 2
+_BUFFER_LINES = 4
+_MEMORY_BUFFERS = 12
+# No file needs more than this many times its size.
+_MEMORY_FILES = 16
+_CONFIG: dict[str, Any] = {"threads": 1, "autoinstall_known_extensions": False}
 _QUOTE_HINT = 'a field with quotes must be enclosed in quotes, and have its own ones doubled: `"5"" disk"`'
 
 
@@ -56,6 +64,8 @@ class CsvFile:
         self._options = options
         self._copies = ExitStack()
         self._line_bytes_max = max(2_000_000, 2 * row_bytes_max)
+        self._buffer_bytes = _BUFFER_LINES * self._line_bytes_max
+        self._memory_bytes = _MEMORY_BUFFERS * self._buffer_bytes
         self._quote = '"'
         # All rows, if `CsvFiles` has split them together with those of other files.
         self._split: list[Any] | None = None
@@ -73,6 +83,9 @@ class CsvFile:
         self._width = max(lines[0].count(self._separator) + 1 if lines else 1, len(options.columns or ()))
         line_length = len(head) / max(head.count("\n"), head.count("\r"), 1)
         self._batch_rows = max(_HEAD_ROWS, min(_BATCH_ROWS_MAX, int(PIECE_BYTES / max(line_length, 1))))
+        self._is_large = self._characters > _LARGE_CHARACTERS
+        # With padding, several threads cannot read line breaks within quotes.
+        self._is_parallel = self._is_large and not self._may_end_in_quotes
         self.rows_estimate = self._characters / max(line_length, 1)
 
     def _inspect(self) -> str:
@@ -136,15 +149,19 @@ class CsvFile:
 
     def _settings(self, *, is_strict: bool = True) -> str:
         columns = ", ".join(f"c{index}: 'VARCHAR'" for index in range(self._width))
-        # No field is a bare line end, so an empty one stays empty. Padding needs a single thread.
+        # No field is a bare line end, so an empty one stays empty.
         return (
             f"{self._dialect()}, delim={_literal(self._separator)}, columns={{{columns}}}, "
             "auto_detect=false, hive_partitioning=false, nullstr='\n', allow_quoted_nulls=false, "
-            f"null_padding=true, parallel=false, strict_mode={is_strict}"
+            f"null_padding=true, parallel={self._is_parallel}, buffer_size={self._buffer_bytes}, "
+            f"strict_mode={is_strict}"
         )
 
     def _query(self, *, is_strict: bool = True) -> str:
         return f"FROM read_csv({_pattern(self._path)}, {self._settings(is_strict=is_strict)})"
+
+    def _connect(self) -> AbstractContextManager[Any]:
+        return _connected(self._adapt, self._memory_bytes if self._is_large else None)
 
     def batches(self) -> Iterator[TableRows]:
         """Yields the rows below the header.
@@ -178,10 +195,7 @@ class CsvFile:
         return tail.endswith(row) or row.endswith(tail)
 
     def _all_rows(self) -> Iterator[Any]:
-        with (
-            _connected(self._adapt) as connection,
-            connection.sql(self._query()).to_arrow_reader(self._batch_rows) as reader,
-        ):
+        with self._connect() as connection, connection.sql(self._query()).to_arrow_reader(self._batch_rows) as reader:
             yield from reader
 
     def _read_header(self, batch: Any) -> int | None:
@@ -204,8 +218,10 @@ class CsvFile:
         """With padding, the strict parser drops all that follows a quote that is never closed. The other keeps it."""
         if not (self._quote and self._may_end_in_quotes):
             return
+        if self._is_parallel:
+            self._adapt("unterminated quote")
         queries = [f"SELECT count(COLUMNS(*)) {self._query(is_strict=is_strict)}" for is_strict in (True, False)]
-        with _connected(self._adapt) as connection:
+        with self._connect() as connection:
             strict, lenient = (connection.sql(query).fetchall() for query in queries)
         if strict != lenient:
             self._adapt("unterminated quote")
@@ -218,6 +234,11 @@ class CsvFile:
         if found and self._width < int(found[1]) <= _COLUMNS_MAX:
             # DuckDB only counts up to the first field that is too many.
             self._width = max(int(found[1]), self._width + min(self._width + 4, 64))
+        elif "Out of Memory" in problem and self._is_large and self._memory_bytes < _MEMORY_FILES * self._characters:
+            # DuckDB holds the text of 2,048 rows at a time, however long they are.
+            self._memory_bytes *= 2
+        elif self._is_parallel:
+            self._is_parallel = False
         elif "unterminated quote" in problem and self._separator == "\t" and self._quote:
             # Many programs write tabs without any quoting, so a field can begin with a quote.
             self._quote = ""
@@ -281,12 +302,22 @@ class CsvFiles:
 
 
 @contextmanager
-def _connected(adapt: Callable[[str], None] | None = None) -> Iterator[Any]:
-    """Yields a connection, and converts its errors, which can also arrive through pyarrow."""
-    duckdb, pyarrow, database = _libraries(os.getpid())
+def _connected(adapt: Callable[[str], None] | None = None, memory_bytes: int | None = None) -> Iterator[Any]:
+    """Yields a connection, and converts its errors, which can also arrive through pyarrow.
+
+    Without `parallel`, DuckDB keeps all that it has read, up to `memory_bytes`. It then drops the text of a plain file,
+    and moves that of a compressed one to a temporary folder.
+    """
+    duckdb, pyarrow = require("duckdb", "sql"), require("pyarrow", "sql")
     try:
-        with closing(database.cursor()) as connection:
-            yield connection
+        with ExitStack() as stack:
+            if memory_bytes is None:
+                connection = _shared_database(os.getpid()).cursor()
+            else:
+                folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="headwater-"))
+                limits = {"threads": _THREADS, "memory_limit": f"{memory_bytes}B", "temp_directory": folder}
+                connection = duckdb.connect(config=_CONFIG | limits)
+            yield stack.enter_context(closing(connection))
     except HeadwaterError:
         raise
     except (duckdb.Error, pyarrow.ArrowException, OSError) as error:
@@ -303,11 +334,9 @@ def _connected(adapt: Callable[[str], None] | None = None) -> Iterator[Any]:
 
 
 @cache
-def _libraries(_process: int) -> tuple[Any, Any, Any]:
+def _shared_database(_process: int) -> Any:
     """Opens one database for each process, because that takes longer than reading a small file."""
-    duckdb = require("duckdb", "sql")
-    pyarrow = require("pyarrow", "sql")
-    return duckdb, pyarrow, duckdb.connect(config={"threads": 1, "autoinstall_known_extensions": False})
+    return require("duckdb", "sql").connect(config=_CONFIG)
 
 
 def _pattern(path: Path) -> str:

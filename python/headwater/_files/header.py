@@ -25,6 +25,7 @@ class Header(NamedTuple):
     is_named: list[bool]
     separator: str
     is_spaced: bool
+    line: list[str]
 
 
 def find_header(rows: Sequence[Row], head: str, separator: str, options: FileOptions) -> tuple[Header, int]:
@@ -59,7 +60,10 @@ def find_header(rows: Sequence[Row], head: str, separator: str, options: FileOpt
             "`delimiter` to a character that the file does not have",
             arguments={"header_line": None, "delimiter": None},
         )
-    return Header(_distinct(given), [bool(name) for name in given], separator, is_spaced), count
+    line = [name.strip() for name in rows[index]] if count else given
+    if all(not name or _NUMBER.fullmatch(name) for name in line):
+        line = []
+    return Header(_distinct(given), [bool(name) for name in given], separator, is_spaced, line), count
 
 
 def _below_titles(rows: Sequence[Row]) -> int:

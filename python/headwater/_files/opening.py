@@ -48,6 +48,8 @@ def is_paths(given: object) -> bool:
 
 def find(given: Paths) -> list[Path]:
     """Returns the files in the given order. The matches of a pattern are sorted by name."""
+    if isinstance(given, list | tuple) and not given:
+        raise MisuseError("`files` is an empty list")
     if not is_paths(given):
         raise MisuseError(
             f"`files` expects a path, a pattern or a list of them, got {type(given).__name__}",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Generator
 from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 from headwater._files.opening import find
@@ -36,9 +37,18 @@ class Transfer:
                 hint='the topic comes first, then the file: `send_file("cars", "cars.json")`',
             )
         self.sent = 0
+        # Whether a part of a batch may have been sent, which `sent` does not count yet.
+        self.is_sending = False
+        # Makes `run` raise `KeyboardInterrupt` after the current batch.
+        self.is_interrupted = False
         self._producer = producer
         self._topic = topic
-        self._reader = reader_for(producer, files, **options)
+        try:
+            self._reader = reader_for(producer, files, **options)
+        except FileNotFoundError as error:
+            if Path(topic).is_file():
+                error.add_note(f"hint: `{topic}` is a file, but the topic comes first")
+            raise
 
     def batches(self) -> Generator[FileRecords, None, None]:
         with self._reader as reader:
@@ -58,9 +68,13 @@ class Transfer:
                     if records is None:
                         self._producer.flush()
                         return self.sent
+                    self.is_sending = True
                     self.sent += self._producer.send_arrow(self._topic, records.table(), **COLUMNS)
+                    self.is_sending = False
                 except HeadwaterError as error:
                     raise self.undelivered(error) from None
+                if self.is_interrupted:
+                    raise KeyboardInterrupt
 
     def unreadable(self, error: HeadwaterError | OSError) -> HeadwaterError:
         """Adds to an error of a file how many records were written. The producer has delivered them."""
@@ -71,7 +85,7 @@ class Transfer:
 
     def undelivered(self, error: HeadwaterError) -> HeadwaterError:
         """Adds to an error of the producer how far the files were read."""
-        return error.reworded(f"after {self.sent:,} records were sent: {error.message}") if self.sent else error
+        return error.reworded(f"after {self.sent:,} rows were read: {error.message}") if self.sent else error
 
 
 def send_file(producer: Producer, topic: str, files: Paths, **options: Any) -> int:

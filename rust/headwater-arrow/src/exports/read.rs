@@ -1,20 +1,20 @@
 //! Reads a Parquet file through a function that returns byte ranges, so the file can be on any store.
 
-use std::collections::HashMap;
+mod pages;
+
 use std::ops::Range;
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
-use arrow_schema::{Field, Schema, SchemaRef};
 use bytes::Bytes;
 use parquet::DecodeResult;
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::ArrowReaderOptions;
 use parquet::arrow::push_decoder::{ParquetPushDecoder, ParquetPushDecoderBuilder};
-use parquet::basic::LogicalType;
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{PageIndexPolicy, ParquetMetaData, ParquetMetaDataPushDecoder};
 
+use self::pages::Pages;
 use super::ExportError;
 use super::columns::TableColumns;
 use super::file::MANIFEST_KEY;
@@ -24,12 +24,13 @@ const BATCH_BYTES: i64 = 8 << 20;
 
 type ReadRange = dyn Fn(Range<u64>) -> Result<Bytes, ExportError> + Send;
 
-/// The rows of a file. Holds the selected columns of one row group in memory, still compressed.
-pub struct FileRows {
-    decoder: ParquetPushDecoder,
-    read: Box<ReadRange>,
-    /// Replaces the schema of the decoder.
-    schema: Option<SchemaRef>,
+/// The rows of a file.
+pub struct FileRows(Source);
+
+enum Source {
+    /// Holds the selected columns of one row group in memory, still compressed. That takes few requests.
+    RowGroups(Box<ParquetPushDecoder>, Box<ReadRange>),
+    Pages(Box<Pages>),
 }
 
 impl FileRows {
@@ -57,10 +58,10 @@ impl FileRows {
         if let Some(rows) = rows {
             decoder = decoder.with_offset(rows.start).with_limit(rows.len());
         }
-        Ok(FileRows { decoder: decoder.build()?, read, schema: None })
+        Ok(FileRows(Source::RowGroups(Box::new(decoder.build()?), read)))
     }
 
-    /// Opens a file of any program, to read all columns with the types that it has stored. Also returns its rows.
+    /// Opens a local file of any program, to read all columns with their stored types. Also returns its rows.
     ///
     /// # Errors
     /// Those of [`FileRows::open`].
@@ -70,22 +71,8 @@ impl FileRows {
         rows_max: usize,
     ) -> Result<(Self, i64), ExportError> {
         let footer = Arc::new(footer(size, &*read)?);
-        let decoder = ParquetPushDecoderBuilder::try_new_decoder(footer.clone())?;
-        let stored = footer.file_metadata().schema_descr().root_schema().get_fields();
-        // The decoder would return a UUID as bytes, and JSON as a string.
-        let fields = decoder.schema().fields().iter().zip(stored).map(|(field, stored)| {
-            let mut field = Field::clone(field);
-            let extension = match stored.get_basic_info().logical_type_ref() {
-                Some(LogicalType::Uuid) => "arrow.uuid",
-                Some(LogicalType::Json) => "arrow.json",
-                _ => return field,
-            };
-            field.set_metadata(HashMap::from([("ARROW:extension:name".to_owned(), extension.to_owned())]));
-            field
-        });
-        let schema = Some(Arc::new(Schema::new(Vec::from_iter(fields))));
-        let decoder = decoder.with_batch_size(batch_rows(&footer, rows_max)).build()?;
-        Ok((FileRows { decoder, read, schema }, footer.file_metadata().num_rows()))
+        let pages = Pages::open(size, read, &footer, batch_rows(&footer, rows_max))?;
+        Ok((FileRows(Source::Pages(Box::new(pages))), footer.file_metadata().num_rows()))
     }
 
     /// Returns the next batch with the types of the file, or `None` at the end.
@@ -93,17 +80,17 @@ impl FileRows {
     /// # Errors
     /// Those of [`FileRows::open`].
     pub fn next_batch(&mut self) -> Result<Option<RecordBatch>, ExportError> {
-        loop {
-            match self.decoder.try_decode()? {
-                DecodeResult::NeedsData(ranges) => {
-                    self.decoder.push_ranges(ranges.clone(), read_all(&*self.read, ranges)?)?
+        match &mut self.0 {
+            Source::RowGroups(decoder, read) => loop {
+                match decoder.try_decode()? {
+                    DecodeResult::NeedsData(ranges) => {
+                        decoder.push_ranges(ranges.clone(), read_all(&**read, ranges)?)?;
+                    }
+                    DecodeResult::Data(batch) => return Ok(Some(batch)),
+                    DecodeResult::Finished => return Ok(None),
                 }
-                DecodeResult::Data(batch) => {
-                    let Some(schema) = &self.schema else { return Ok(Some(batch)) };
-                    return Ok(Some(RecordBatch::try_new(schema.clone(), batch.columns().to_vec())?));
-                }
-                DecodeResult::Finished => return Ok(None),
-            }
+            },
+            Source::Pages(pages) => pages.next_batch(),
         }
     }
 }

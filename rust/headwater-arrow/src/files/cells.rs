@@ -122,7 +122,7 @@ fn thousands<'a>(mut rest: &'a [u8], mark: u8, out: &mut Vec<u8>) -> Option<&'a 
 
 /// Reads a date with an optional time, and appends it as a string in ISO 8601.
 ///
-/// Unless the user has chosen the order, points mean that the day comes first, and a year needs four digits.
+/// Unless the user has chosen the order, points mean that the day comes first.
 pub(super) fn date(text: &[u8], order: DateOrder, is_chosen: bool, out: &mut Vec<u8>) -> Option<()> {
     out.push(b'"');
     let start = out.len();
@@ -147,6 +147,51 @@ pub(super) fn date(text: &[u8], order: DateOrder, is_chosen: bool, out: &mut Vec
     Some(())
 }
 
+/// A date as it is written, and the text after it.
+struct DateParts<'a> {
+    first: &'a [u8],
+    second: &'a [u8],
+    third: &'a [u8],
+    separator: u8,
+    rest: &'a [u8],
+}
+
+impl<'a> DateParts<'a> {
+    fn of(text: &'a [u8]) -> Option<Self> {
+        let (first, rest) = part(text);
+        let (&separator, rest) = rest.split_first().filter(|(byte, _)| b"/.- ".contains(byte))?;
+        let (second, rest) = part(rest);
+        let after_comma = rest.strip_prefix(b", ").filter(|_| separator == b' ');
+        let (third, rest) = digits(after_comma.or_else(|| rest.strip_prefix(&[separator]))?);
+        Some(Self { first, second, third, separator, rest })
+    }
+}
+
+/// What a year of two digits leaves open.
+pub(super) struct ShortYear {
+    /// The first number can be the year too, as in `13/01/12`.
+    pub(super) may_be_first: bool,
+    /// Excel reads it as a year of the 1900s, and POSIX as one of the 2000s.
+    pub(super) has_unclear_century: bool,
+}
+
+impl ShortYear {
+    /// Returns `None` if a valid date has a year of four digits.
+    pub(super) fn of(date: &[u8]) -> Option<Self> {
+        let parts = DateParts::of(date)?;
+        let value = |part: &[u8]| str::from_utf8(part).ok()?.parse::<u16>().ok();
+        if parts.third.len() != 2 || (parts.first.len() == 4 && value(parts.first).is_some()) {
+            return None;
+        }
+        let year = value(parts.third)?;
+        let has_month = value(parts.second).is_some_and(|month| month <= 12);
+        Some(Self {
+            may_be_first: parts.first.len() == 2 && has_month && (1..=31).contains(&year),
+            has_unclear_century: (30..69).contains(&year),
+        })
+    }
+}
+
 /// Appends `YYYY-MM-DD`, and returns what follows the date.
 fn calendar_day<'a>(
     text: &'a [u8],
@@ -154,12 +199,7 @@ fn calendar_day<'a>(
     is_chosen: bool,
     out: &mut Vec<u8>,
 ) -> Option<&'a [u8]> {
-    let (first, rest) = part(text);
-    let (&separator, rest) = rest.split_first().filter(|(byte, _)| b"/.- ".contains(byte))?;
-    let (second, rest) = part(rest);
-    let rest =
-        rest.strip_prefix(b", ").filter(|_| separator == b' ').or_else(|| rest.strip_prefix(&[separator]))?;
-    let (third, rest) = digits(rest);
+    let DateParts { first, second, third, separator, rest } = DateParts::of(text)?;
     let named = month_number(second).map(|month| (month, first));
     let named = named.or_else(|| month_number(first).map(|month| (month, second)));
     let is_day_first = order == DateOrder::DayFirst || (separator == b'.' && !is_chosen);
@@ -172,8 +212,8 @@ fn calendar_day<'a>(
     };
     match year.len() {
         4 => {}
-        // As in POSIX. With points, this may be a version.
-        2 if is_chosen && separator != b'.' => {
+        // As in POSIX. `1.2.10` is a version.
+        2 if separator != b'.' || (day.len() == 2 && month.len() == 2) => {
             out.extend_from_slice(if year < &b"69"[..] { b"20" } else { b"19" })
         }
         _ => return None,

@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use arrow_array::cast::AsArray;
-use arrow_array::{Array, RecordBatch, StringArray};
+use arrow_array::{Array, RecordBatch};
 use headwater_env::sync::Mutex;
 use headwater_error::{Explain, Explanation};
 
-use super::cells::{self, DateOrder};
+use super::cells::{self, DateOrder, ShortYear};
+use super::csv_rows::{Header, Rows};
 use super::records::{RecordFields, Records, RecordsBuilder, choose_date_order};
 use crate::send::spelling;
 use crate::values::iso_times::Moment;
@@ -62,39 +62,70 @@ impl FromStr for ColumnType {
     }
 }
 
-/// The layout of one file. Its batches have a column for each name, and may have more; null marks a missing field.
-#[derive(Clone, Debug)]
-pub struct Header {
-    /// The names of the columns, which are all different.
-    pub names: Vec<String>,
-    /// Whether the file has the name. A column without one is left out if it is empty.
-    pub is_named: Vec<bool>,
-    /// The character between fields.
-    pub separator: String,
-    /// Whether spaces follow the separators.
-    pub is_spaced: bool,
-}
-
 /// What the fields of one column have shown.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct Column {
     readings: Readings,
     has_values: bool,
     has_text: bool,
     /// Which of [`MARKERS`] it has, as long as it is not text.
     marker: Option<&'static str>,
-    /// It has two capitals such as `DE`, among which `NA` is Namibia or North America.
-    has_codes: bool,
+    spelling: Spelling,
     /// The first field whose two readings differ.
     example: Option<String>,
+    years: ShortYears,
+}
+
+/// How a column of text is written.
+#[derive(Clone, Default)]
+struct Spelling {
+    /// It has two capitals such as `DE`, among which `NA` is Namibia or North America.
+    has_codes: bool,
+    /// It has small letters, so a name would be `Null` and not `NULL`.
+    has_lowercase: bool,
+}
+
+/// What the dates with years of two digits have shown.
+#[derive(Clone, Default)]
+struct ShortYears {
+    example: Option<String>,
+    /// One of them can only end with its year.
+    are_last: bool,
+    unclear_century: Option<String>,
+}
+
+impl ShortYears {
+    fn observe(&mut self, date: &[u8]) {
+        let Some(year) = ShortYear::of(date) else { return };
+        self.example.get_or_insert_with(|| shown(&Value::Word(date)));
+        self.are_last |= !year.may_be_first;
+        if year.has_unclear_century {
+            self.unclear_century.get_or_insert_with(|| shown(&Value::Word(date)));
+        }
+    }
+
+    fn check(&self, name: &str) -> Result<(), Explanation> {
+        let problem = match (&self.unclear_century, &self.example) {
+            (Some(date), _) => format!("`{date}`, whose century is unclear"),
+            (None, Some(date)) if !self.are_last => {
+                format!("`{date}`, and no row shows which number is the year")
+            }
+            _ => return Ok(()),
+        };
+        Err(choose_date_order(&format!("the column `{name}` has {problem}"))
+            .with_hint(
+                "both read 00 to 68 at the end as 2000 to 2068; or keep the column as text with `types`",
+            )
+            .mentions("types", None))
+    }
 }
 
 #[derive(Clone, Copy)]
 enum Conversion {
     Chosen(ColumnType),
     Inferred(Readings),
-    /// Text, in which this word is null.
-    Text(Option<&'static str>),
+    /// Text, in which these words are null.
+    Text([Option<&'static str>; 2]),
 }
 
 /// The types of the columns of some files, by name.
@@ -120,7 +151,7 @@ impl CsvTypes {
     /// Adds rows to the survey. Returns the index and the problem of the first one that has too few or too many fields.
     ///
     /// # Errors
-    /// The batch does not fit the header.
+    /// The batch does not fit the header, or has a header with another order of the columns.
     pub fn survey(
         &self,
         header: &Header,
@@ -130,6 +161,10 @@ impl CsvTypes {
         let mut first_problem = None;
         let mut whole = Vec::with_capacity(batch.num_rows());
         for row in (0..batch.num_rows()).filter(|row| !rows.is_empty(*row)) {
+            if rows.repeats_header(row) {
+                continue;
+            }
+            rows.check_order(row)?;
             match rows.check(row) {
                 Ok(()) => whole.push(row),
                 Err(problem) => first_problem = first_problem.or(Some((row, problem))),
@@ -146,8 +181,13 @@ impl CsvTypes {
             }
             let is_code =
                 |field: &str| matches!(field.as_bytes(), [b'A'..=b'Z', b'A'..=b'Z']) && field != "NA";
-            if column.readings == 0 && !column.has_codes {
-                column.has_codes = fields.iter().flatten().any(|field| is_code(field.trim_ascii_start()));
+            if column.readings == 0 {
+                let texts =
+                    || whole.iter().filter(|row| fields.is_valid(**row)).map(|row| fields.value(*row));
+                let found = &mut column.spelling;
+                found.has_codes = found.has_codes || texts().any(|field| is_code(field.trim_ascii_start()));
+                found.has_lowercase = found.has_lowercase
+                    || texts().any(|field| field.bytes().any(|byte| byte.is_ascii_lowercase()));
             }
             self.columns.lock().insert(name.clone(), column);
         }
@@ -165,14 +205,7 @@ impl CsvTypes {
             };
             let is_chosen = self.chosen_type(name).is_some();
             let readings = if is_chosen { 0 } else { number | date | BOOLEAN };
-            Column {
-                readings,
-                has_values: is_chosen,
-                has_text: false,
-                marker: None,
-                has_codes: false,
-                example: None,
-            }
+            Column { readings, has_values: is_chosen, ..Column::default() }
         })
     }
 
@@ -206,6 +239,9 @@ impl CsvTypes {
                 if column.example.is_none() && scratch[0] != scratch[1] {
                     column.example = Some(shown(&Value::Word(text)));
                 }
+            }
+            if column.readings & DATE != 0 && self.fields.date_order.is_none() {
+                column.years.observe(text);
             }
         }
         column.has_values = true;
@@ -249,9 +285,10 @@ impl CsvTypes {
             let conversion = match self.chosen_type(name) {
                 Some(chosen) => Conversion::Chosen(chosen),
                 None if !column.has_text && header.is_named.get(index) == Some(&false) => continue,
-                None if column.readings == 0 => {
-                    Conversion::Text(marker.filter(|marker| *marker != "NA" || !column.has_codes))
-                }
+                None if column.readings == 0 => Conversion::Text([
+                    marker.filter(|marker| *marker != "NA" || !column.spelling.has_codes),
+                    column.spelling.has_lowercase.then_some("NULL"),
+                ]),
                 None => Conversion::Inferred(self.decide(name, column, decided, &header.separator)?),
             };
             conversions.push((index, conversion));
@@ -268,6 +305,7 @@ impl CsvTypes {
         separator: &str,
     ) -> Result<Readings, Explanation> {
         let readings = column.readings;
+        column.years.check(name)?;
         let Some(example) = &column.example else { return Ok(1 << readings.trailing_zeros()) };
         let by_others = readings & decided;
         let start = format!("the column `{name}` has `{example}`");
@@ -289,7 +327,7 @@ impl CsvTypes {
         }
     }
 
-    /// Returns a record for each row that is not empty. The file has `rows_before` rows before these.
+    /// Returns a record for each row that is not empty, and not a header. The file has `rows_before` rows before these.
     ///
     /// # Errors
     /// Those of [`CsvTypes::check`] and [`CsvTypes::survey`].
@@ -311,8 +349,12 @@ impl CsvTypes {
                 (prefix.len() + 3) * batch.num_rows() + (offsets[batch.num_rows()] - offsets[0]) as usize;
             columns.push((index, prefix, conversion));
         }
+        // A list of words may well contain the word above it.
+        let is_word_list =
+            matches!(columns[..], [(_, _, Conversion::Text(_) | Conversion::Chosen(ColumnType::Text))]);
+        let is_data = |row: &usize| !rows.is_empty(*row) && (is_word_list || !rows.repeats_header(*row));
         let mut records = RecordsBuilder::new(&self.fields, bytes);
-        for row in (0..batch.num_rows()).filter(|row| !rows.is_empty(*row)) {
+        for row in (0..batch.num_rows()).filter(is_data) {
             let out = &mut records.out;
             let written = rows.check(row).and_then(|()| {
                 for (index, prefix, conversion) in &columns {
@@ -347,7 +389,7 @@ impl CsvTypes {
             Conversion::Inferred(DECIMAL_POINT | DECIMAL_COMMA) if cells::is_plain_integer(text) => {
                 out.extend_from_slice(text);
             }
-            Conversion::Text(marker) if field.is_empty() || marker == Some(field) => {
+            Conversion::Text(markers) if field.is_empty() || markers.contains(&Some(field)) => {
                 out.extend_from_slice(b"null")
             }
             Conversion::Text(_) | Conversion::Chosen(ColumnType::Text) => spelling::text(out, field),
@@ -395,57 +437,4 @@ fn unfit(name: &str, conversion: Conversion, field: &str) -> Explanation {
         _ => "but did not when the file was first read",
     };
     format!("the column `{name}` has `{}`, {problem}", shown(&Value::Word(field.as_bytes()))).into()
-}
-
-/// The fields of a batch.
-struct Rows<'a> {
-    columns: Vec<&'a StringArray>,
-    /// A row needs the fields up to the last one that has a name.
-    fields_min: usize,
-    fields_max: usize,
-}
-
-impl<'a> Rows<'a> {
-    fn new(header: &Header, batch: &'a RecordBatch) -> Result<Self, Explanation> {
-        let columns: Option<Vec<&StringArray>> =
-            batch.columns().iter().map(|column| column.as_string_opt::<i32>()).collect();
-        let fields_max = header.names.len();
-        let columns = columns.filter(|columns| columns.len() >= fields_max.max(1));
-        let columns =
-            columns.ok_or_else(|| Explanation::from("expected a column of strings for each name"))?;
-        let fields_min =
-            header.is_named.iter().take(fields_max).rposition(|is_named| *is_named).unwrap_or(0) + 1;
-        Ok(Self { columns, fields_min, fields_max })
-    }
-
-    #[inline]
-    fn field(&self, column: usize, row: usize) -> &'a str {
-        let column: &'a StringArray = self.columns[column];
-        if column.is_valid(row) { column.value(row) } else { "" }
-    }
-
-    fn fields(&self, row: usize) -> Vec<&'a str> {
-        let present = (0..self.columns.len()).filter(|column| self.columns[*column].is_valid(row));
-        present.map(|column| self.field(column, row)).collect()
-    }
-
-    #[inline]
-    fn is_empty_from(&self, column: usize, row: usize) -> bool {
-        (column..self.columns.len()).all(|column| self.field(column, row).trim_ascii().is_empty())
-    }
-
-    #[inline]
-    fn is_empty(&self, row: usize) -> bool {
-        self.is_empty_from(0, row)
-    }
-
-    #[inline]
-    fn check(&self, row: usize) -> Result<(), Explanation> {
-        if self.columns[self.fields_min - 1].is_valid(row) && self.is_empty_from(self.fields_max, row) {
-            return Ok(());
-        }
-        let fields = self.fields(row);
-        let found = shown(&Value::Word(serde_json::Value::from(fields.clone()).to_string().as_bytes()));
-        Err(format!("expected {} fields, found {}: {found}", self.fields_max, fields.len()).into())
-    }
 }

@@ -11,12 +11,14 @@
 
 mod cells;
 mod csv;
+mod csv_rows;
 mod records;
 mod splitter;
 mod typed;
 
 pub use cells::DateOrder;
-pub use csv::{ColumnType, CsvTypes, Header};
+pub use csv::{ColumnType, CsvTypes};
+pub use csv_rows::Header;
 pub use records::{Key, RecordFields, Records};
 pub use splitter::{Splitter, TextFormat};
 pub use typed::encode_typed;

@@ -11,7 +11,7 @@ use arrow_buffer::OffsetBuffer;
 use arrow_schema::{ArrowError, Field, TimeUnit};
 use headwater_error::{Explain, Explanation};
 
-use super::cells::{self, DateOrder};
+use super::cells::{self, DateOrder, ShortYear};
 use crate::send::spelling;
 use crate::tables::projection::header_fields;
 use crate::values::encoding;
@@ -276,7 +276,7 @@ fn time_of(value: &[u8], name: &str, order: Option<DateOrder>) -> Result<Option<
         |is_chosen| [DateOrder::DayFirst, DateOrder::MonthFirst].map(|order| written(order, is_chosen));
     let time = match (order, both(false)) {
         (Some(order), _) => written(order, true),
-        (None, [one, other]) => one.filter(|_| one == other),
+        (None, [one, other]) => one.filter(|_| one == other && ShortYear::of(text).is_none()),
     };
     time.map(Some).ok_or_else(|| {
         let start = format!("the field `{name}` has {}", shown(&found));

@@ -18,6 +18,9 @@ const NULLS: [&str; 3] = ["", "NaN", "nan"];
 /// The words that are values of a boolean or a floating-point column.
 const VALUE_WORDS: [&str; 4] = ["true", "false", "inf", "infinity"];
 
+/// A shorter name is part of another word by chance.
+const SIMILAR_LETTERS_MIN: usize = 3;
+
 /// The columns and the delimiter of a topic's lines.
 #[derive(Debug)]
 pub struct Csv {
@@ -59,6 +62,13 @@ impl Column {
         text.eq_ignore_ascii_case(&self.name) || is_word() && letters(text).eq(self.letters.chars())
     }
 
+    /// Returns whether a word contains its name or is a part of it, such as `Degrees (C)` or `deg` for `degrees`.
+    fn resembles(&self, word: &str) -> bool {
+        let word = String::from_iter(letters(word));
+        word.len().min(self.letters.len()) >= SIMILAR_LETTERS_MIN
+            && (word.contains(&self.letters) || self.letters.contains(&word))
+    }
+
     /// Returns the text that the column converts; `None` for null.
     fn value<'a>(&self, field: &'a Field<'_>) -> Option<&'a str> {
         let text: &str = &field.text;
@@ -80,6 +90,16 @@ fn is_word(text: &str) -> bool {
     text.starts_with(|first: char| first.is_alphabetic() || "_#%".contains(first))
         && !is_missing(text)
         && !VALUE_WORDS.iter().any(|word| word.eq_ignore_ascii_case(text))
+}
+
+/// How likely a header is in the place of a line.
+#[derive(Clone, Copy)]
+enum Header {
+    /// Above another line of the same value.
+    Expected,
+    /// At offset 0.
+    Possible,
+    Unexpected,
 }
 
 struct Field<'a> {
@@ -106,14 +126,23 @@ impl Csv {
 
     /// Returns whether the value at an offset is only a header.
     pub(crate) fn is_header(&self, value: &[u8], offset: i64) -> bool {
-        text_of(value).ok().and_then(|text| self.after_header(text, offset == 0)).is_some_and(str::is_empty)
+        self.is_only_header(value, if offset == 0 { Header::Possible } else { Header::Unexpected })
+    }
+
+    /// Returns whether a bad value may be a header with other names, such as `Stadt,Grad`, or not, as `Oslo,warm`.
+    pub(crate) fn may_be_header(&self, value: &[u8]) -> bool {
+        self.is_only_header(value, Header::Expected)
+    }
+
+    fn is_only_header(&self, value: &[u8], header: Header) -> bool {
+        text_of(value).ok().and_then(|text| self.after_header(text, header)).is_some_and(str::is_empty)
     }
 
     /// Replaces `out` with the JSON object of a value. A header may come before its line.
     pub(super) fn to_json(&self, value: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
         let text = text_of(value)?;
         let has_lines = text.trim_ascii_end().contains(['\r', '\n']);
-        let after_header = has_lines.then(|| self.after_header(text, true)).flatten();
+        let after_header = has_lines.then(|| self.after_header(text, Header::Expected)).flatten();
         let mut rest = after_header.filter(|line| !line.is_empty()).unwrap_or(text);
         let is_spaced = self.is_spaced(rest);
         let mut count = 0;
@@ -169,12 +198,13 @@ impl Csv {
     /// Returns the text after the first line, if that is a header.
     ///
     /// A header has words where the columns need numbers, times or booleans. So has a bad line, which must not be
-    /// skipped. Therefore a header must also have a name of the schema, unless it `is_expected` at this place. With
+    /// skipped. Therefore a header must also have a name of the schema, unless its place makes it likely. With
     /// only columns of text, it must have most of them.
-    fn after_header<'a>(&self, mut text: &'a str, is_expected: bool) -> Option<&'a str> {
+    fn after_header<'a>(&self, mut text: &'a str, header: Header) -> Option<&'a str> {
         let line = text;
         let mut names = 0;
-        let mut has_words = false;
+        let mut words = BTreeSet::new();
+        let mut has_similar = false;
         let mut is_ended = false;
         for column in &self.columns {
             let field = self.take_name(&mut text).filter(|_| !is_ended)?;
@@ -183,12 +213,19 @@ impl Csv {
             // pandas leaves the name of its index empty.
             if column.rejects_words && !name.is_empty() {
                 (is_named || is_word(name)).then_some(())?;
-                has_words = true;
+                words.insert(name.to_owned());
+                has_similar |= column.resembles(name);
             }
             names += usize::from(is_named);
             is_ended = field.is_last;
         }
-        let is_header = 2 * names > self.columns.len() || has_words && (is_expected || names > 0);
+        let is_likely = match header {
+            Header::Expected => true,
+            // The usual bad line has one word among its numbers, or the same word in each column.
+            Header::Possible => has_similar || words.len() > 1,
+            Header::Unexpected => false,
+        };
+        let is_header = 2 * names > self.columns.len() || !words.is_empty() && (is_likely || names > 0);
         (is_ended && is_header && !self.has_misplaced_name(line)).then_some(text)
     }
 

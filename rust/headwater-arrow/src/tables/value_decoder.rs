@@ -453,6 +453,19 @@ impl RowsInProgress<'_> {
         Ok(self.width + state.bytes + reason.len())
     }
 
+    /// Adds a hint to the reason why `row` has failed, if it is at offset 0 and may be a header of CSV.
+    #[cold]
+    pub(crate) fn explain_if_header(&self, reason: Explanation, row: usize, offset: i64) -> Explanation {
+        let csv = self.decoder.typed.decoding.csv.as_deref().filter(|_| self.decoder.part == Part::Value);
+        let value = self.values.get(row).filter(|_| offset == 0);
+        if !csv.zip(value).is_some_and(|(csv, value)| csv.may_be_header(value)) {
+            return reason;
+        }
+        reason
+            .and_hint(Some("if this line is a header, use one of its names in `value_schema`"))
+            .mentions("value_schema", None)
+    }
+
     /// Called after the first of the remaining `rows` has failed, at `offset`. If a sample of the batch has no valid
     /// value, returns the reason with a hint at the option that would read them. The batch cannot be continued.
     #[cold]

@@ -127,10 +127,10 @@ impl TextSplitter {
 }
 
 /// A [`files::Header`] in Python.
-type Header = (Vec<String>, Vec<bool>, String, bool);
+type Header = (Vec<String>, Vec<bool>, String, bool, Vec<String>);
 
-fn header_of((names, is_named, separator, is_spaced): Header) -> files::Header {
-    files::Header { names, is_named, separator, is_spaced }
+fn header_of((names, is_named, separator, is_spaced, line): Header) -> files::Header {
+    files::Header { names, is_named, separator, is_spaced, line }
 }
 
 /// The types of the columns of CSV files.

@@ -441,7 +441,9 @@ impl Collected {
         match error {
             Undecodable::Registry(reason) => DecodeError::Registry(reason),
             Undecodable::Row(reason) => {
-                let explained = rows.explain_if_all_are_bad(&reason, row..self.rows, self.offsets.value(row));
+                let offset = self.offsets.value(row);
+                let reason = rows.explain_if_header(reason, row, offset);
+                let explained = rows.explain_if_all_are_bad(&reason, row..self.rows, offset);
                 let can_be_kept = explained.is_none();
                 self.bad_value(explained.unwrap_or(reason), rows.part(), row, can_be_kept)
             }
