@@ -2,13 +2,17 @@
 
 The files with such rows are written again without them, and the offsets stay. That can take longer than the time
 between two commits of an export, so the new files are committed on top of whatever it has appended meanwhile.
+
+A key in JSON becomes the name of a field, so an email address that only the deleted rows have used goes with them.
 """
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from headwater._headwater import TableRows
 from headwater._process.extras import require
@@ -18,11 +22,16 @@ from headwater.lake._commits.retention import prune
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.detection import Location, open_existing
 from headwater.lake._messages import log
+from headwater.lake._records.columns import without_fields
+from headwater.lake._state.rules import address_fields
 from headwater.lake._state.state import Flaw, State
 from headwater.lake._stores.store import storage_errors
 from headwater.lake._tables.data_files import Commit, Encoding, committing
 from headwater.lake._tables.stored_rows import Readers
 from headwater.lake._tables.table import DataFile, Table
+
+if TYPE_CHECKING:
+    from headwater.lake._commits.matching import Matcher
 
 
 @dataclass(frozen=True)
@@ -66,7 +75,7 @@ def erase(
         purge: also delete all earlier versions of an Iceberg or Delta table, and their files. Running queries can fail.
 
     Raises:
-        MisuseError: the table does not exist, or lacks a column of the filter.
+        MisuseError: the table does not exist, or lacks a column of the filter, or has raw bytes that may match.
         StorageError: other writers have replaced the same files 20 times.
     """
     require("pyarrow", "lake")
@@ -78,10 +87,11 @@ def erase(
             opened, _ = open_existing(table, catalog, storage_options)
             eraser = _Eraser(opened, filter)
             if dry_run:
-                found = opened.read_newest(eraser.find)
+                found = opened.read_newest(eraser.find).rows
             else:
                 prune(opened)
                 found = _erase_and_purge(opened, eraser) if purge else eraser.erase()
+                eraser.check_forgotten()
             has_history = opened.lists_files and (dry_run or not purge)
             return Erasure(sum(found.values()), len(found), has_history)
 
@@ -99,12 +109,27 @@ def _erase_and_purge(table: Table, eraser: _Eraser) -> dict[DataFile, int]:
     return found
 
 
+class _Found(NamedTuple):
+    # The files that have matching rows, and how many.
+    rows: dict[DataFile, int]
+    # The `address_fields` in which no other row has a value.
+    fields: set[tuple[str, ...]]
+    # The files that must be written again.
+    files: list[DataFile]
+
+
+class _Searched(NamedTuple):
+    rows: int
+    # The `address_fields` in which its other rows have values.
+    used_fields: set[str]
+
+
 class _Eraser:
     def __init__(self, table: Table, filter: str) -> None:
         self._table = table
         self._filter = filter
-        # The matching rows of each file that was searched, so that another attempt only reads the new files.
-        self._counts: dict[DataFile, int] = {}
+        # Another attempt only reads the new files.
+        self._searched: dict[DataFile, _Searched] = {}
 
     @property
     def _state(self) -> State:
@@ -112,27 +137,65 @@ class _Eraser:
             raise MisuseError(f"the table `{self._table.name}` was deleted")
         return self._table.state
 
-    def find(self) -> dict[DataFile, int]:
-        """Returns the files of the loaded version that have matching rows, and how many."""
+    @property
+    def _matcher(self) -> Matcher:
         from headwater.lake._commits.matching import Matcher
 
-        state = self._state
-        matcher = Matcher(self._filter, state)
+        return Matcher(self._filter, self._state)
+
+    def find(self) -> _Found:
+        """Searches the loaded version."""
+        matcher = self._matcher
+        addresses = address_fields(self._state.fields)
         files = self._table.files()
         for file in files:
-            if file not in self._counts:
-                with Readers(self._table) as readers:
-                    batches = readers.fields(file, state, matcher.columns)
-                    self._counts[file] = sum(matcher.matches(rows).true_count for rows in batches)
-        return {file: self._counts[file] for file in files if self._counts[file]}
+            if file not in self._searched:
+                self._searched[file] = self._search(file, matcher, {names[0] for names in addresses.values()})
+        rows = {file: self._searched[file].rows for file in files if self._searched[file].rows}
+        used = {path for file in files for path in self._searched[file].used_fields}
+        fields = {names for path, names in addresses.items() if path not in used}
+        return _Found(rows, fields, files if fields else list(rows))
+
+    def _search(self, file: DataFile, matcher: Matcher, columns_with_addresses: set[str]) -> _Searched:
+        from headwater.lake._rules.leaks import fields_with_values
+
+        count = 0
+        used: set[str] = set()
+        with Readers(self._table) as readers:
+            for rows in readers.fields(file, self._state, {*matcher.columns, *columns_with_addresses}):
+                others = matcher.others(rows)
+                count += len(rows) - len(others)
+                if columns_with_addresses:
+                    used |= fields_with_values(others)
+        return _Searched(count, used)
+
+    def check_forgotten(self) -> None:
+        """Raises a `MisuseError` if the metadata of the table still has the email address of the filter."""
+        from headwater.lake._commits.matching import address_of
+
+        address = address_of(self._filter)
+        if address is None:
+            return
+        for names in address_fields(self._state.fields).values():
+            if _has_word(names[-1], address):
+                path = ".".join(map(json.dumps, names))
+                hint = f"erase these rows too, with `{path} != null`, or drop `{names[0]}` in an export"
+                raise MisuseError(f"the rows are erased, but other rows have the field `{path}`", hint=hint)
+        if _has_word(json.dumps(self._state.reading.to_json()), address):
+            problem = "the rows are erased, but the options of the table, such as its filter, have this address"
+            raise MisuseError(problem, hint="export to a new table without it")
 
     def erase(self, *, always: bool = False) -> dict[DataFile, int]:
         """Deletes the matching rows. With `always`, it commits even if there are none."""
         found = self._table.change_newest(lambda: self._commit(always=always))
         if self._has_emptied_folder(found):
             # A version names the files that it has removed, and the name of a folder is a value of its rows.
-            found |= self._table.change_newest(lambda: self._commit(always=True))
+            self._table.change_newest(self._commit_nothing)
         return found
+
+    def _commit_nothing(self) -> None:
+        with committing(self._table, self._state, Encoding(1)) as commit:
+            commit.append([])
 
     def _has_emptied_folder(self, found: Mapping[DataFile, int]) -> bool:
         folders = {file.folder for file in found} - {file.folder for file in self._table.files()}
@@ -141,33 +204,34 @@ class _Eraser:
     def _commit(self, *, always: bool) -> dict[DataFile, int]:
         table = self._table
         found = self.find()
-        if not (found or always):
-            return found
+        if not (found.files or always):
+            return found.rows
         table.check_no_gap()
-        first = self._state
-        with committing(table, first, Encoding(1)) as commit:
+        columns = self._state.columns
+        fields = found.fields
+        with committing(table, without_fields(self._state, fields), Encoding(1)) as commit:
             while True:
-                new = [file for file in found if file not in commit.removed]
+                done = {*commit.removed}
+                new = [file for file in found.files if file not in done]
                 commit.removed += new
                 commit.append(self._remaining(commit, new))
                 table.refresh()
                 table.recover()
                 table.check_no_gap()
                 found = self.find()
-                if self._state.schema.columns != first.schema.columns or not {*commit.removed} <= found.keys():
+                if self._state.columns != columns or found.fields != fields or {*commit.removed} - {*found.files}:
                     raise ConflictError
-                if len(found) == len(commit.removed):
+                if len(found.files) == len(commit.removed):
                     break
-            commit.rebase(self._state.with_flaw(Flaw.DELETED_ROWS) if found else self._state)
-        return found
+            after = without_fields(self._state, fields)
+            commit.rebase(after.with_flaw(Flaw.DELETED_ROWS) if found.rows else after)
+        return found.rows
 
     def _remaining(self, commit: Commit, files: list[DataFile]) -> Iterator[TableRows]:
-        import pyarrow as pa
-        import pyarrow.compute as pc
-
-        from headwater.lake._commits.matching import Matcher
-
-        matcher = Matcher(self._filter, self._state)
+        matcher = self._matcher
         for file in files:
-            for rows in commit.readers.fields(file, self._state):
-                yield TableRows(pa.record_batch(rows).filter(pc.invert(matcher.matches(rows))))
+            yield from map(matcher.others, commit.readers.fields(file, self._state))
+
+
+def _has_word(text: str, address: str) -> bool:
+    return bool(re.search(rf"(?<![\w.-]){re.escape(address)}(?![\w-]|\.\w)", text, re.IGNORECASE))

@@ -9,6 +9,7 @@ from contextlib import suppress
 from headwater.errors import HeadwaterError
 from headwater.lake._records.bad_records import without_values
 from headwater.lake._state.failure import Failure
+from headwater.lake._state.rules import ADDRESS
 from headwater.lake._tables.table import Table
 
 # Messages have names in backticks, and values in quotes. No erasure would find a value in a stored message.
@@ -17,7 +18,7 @@ _QUOTED = re.compile(r"""(?<= )(?:'.*'|".*")""")
 
 def note_failure(table: Table, topic: str, error: HeadwaterError | None) -> None:
     """Stores an error, or removes it. That is only a report, so it is left out if the table cannot be written."""
-    message = _QUOTED.sub("…", without_values(error.message)) if error else None
+    message = ADDRESS.sub("…", _QUOTED.sub("…", without_values(error.message))) if error else None
     with suppress(HeadwaterError, OSError):
         if error:
             table.refresh()

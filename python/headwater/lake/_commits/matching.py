@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import Sequence
 from contextlib import suppress
+from enum import IntEnum
 from typing import NamedTuple
 
 import pyarrow as pa
@@ -13,7 +14,7 @@ import pyarrow as pa
 from headwater._headwater import FieldFilter, TableRows
 from headwater._sources.names import KEY_ERRORS, OPTIONAL_COLUMNS, VALUE_ERRORS
 from headwater.errors import MisuseError
-from headwater.lake._state.rules import covers, digest, field_paths
+from headwater.lake._state.rules import ADDRESS, digest, field_paths, filtered_field
 from headwater.lake._state.state import State
 
 _KEY = "__key"
@@ -21,6 +22,14 @@ _VALUE_ROOTS = ("__value", "$")
 _EQUAL = ("=", "==")
 # The types whose values may have fields that are not columns.
 _OPEN_TYPES = ("variant", "map")
+_SHOWN_BYTES = 80
+
+
+class _Match(IntEnum):
+    NO = 0
+    # Bytes without fields have the value, but nothing shows which field it is.
+    UNCLEAR = 1
+    YES = 2
 
 
 class _Condition(NamedTuple):
@@ -53,7 +62,13 @@ class _Condition(NamedTuple):
     @property
     def field(self) -> list[str]:
         """The path among the columns, without the positions in lists."""
-        return [name for name in self.path[self.path[0] in _VALUE_ROOTS :] if not name.isdecimal()]
+        return filtered_field(self.path)
+
+
+def address_of(filter: str) -> str | None:
+    """Returns the email address, if that is all that a filter asks for."""
+    (_, operator, operand, _), *others = FieldFilter(filter).conditions
+    return operand if operator in _EQUAL and ADDRESS.fullmatch(operand) and not others else None
 
 
 class Matcher:
@@ -97,7 +112,8 @@ class Matcher:
         path = ".".join(condition.path)
         problem = f"the table has no column `{path}`"
         has_all_fields = reading.has_fields and reading.infers_fields and not (reading.columns or reading.envelope)
-        if condition.is_on_key or (has_all_fields and condition.field) or self._state.record.value not in names:
+        may_be_raw = (self._state.record.value in names and not has_all_fields) if condition.field else self._raw
+        if condition.is_on_key or not may_be_raw:
             raise MisuseError(problem, hint=f"choose from {', '.join(names)}")
         if all(each.holds_if_missing for each in self._conditions if each.path == condition.path):
             hint = f"add `and {path} != null`, so that only the records with this field match"
@@ -124,13 +140,14 @@ class Matcher:
         """Returns a condition on the stored value, which may be a hash."""
         rules = self._state.reading.rules
         path = ".".join(condition.field)
-        if condition.is_null_test or not any(covers(rule, path) for rule in rules.hashed):
+        if condition.is_null_test or not rules.hashes(path):
             return str(condition)
         if condition.operator not in (*_EQUAL, "!="):
             raise MisuseError(f"`{path}` is hashed, so only `=` and `!=` can compare it")
         return str(condition._replace(operand=digest(rules.secret(), condition.operand.encode()), is_quoted=True))
 
-    def matches(self, rows: TableRows) -> pa.BooleanArray:
+    def others(self, rows: TableRows) -> TableRows:
+        """Returns the rows that do not match. Raises a `MisuseError` if that is unclear for one."""
         batch = pa.record_batch(rows)
         nothing = [None] * len(batch)
         keys = _as_bytes(batch, self._key)
@@ -138,14 +155,26 @@ class Matcher:
         if self._fields:
             row = pa.record_batch([batch.select(self._fields).to_struct_array()], ["row"])
             objects = TableRows(row).json_texts("row")
-        found = [True] * len(batch)
+        found = [_Match.YES] * len(batch)
         for condition, filters in zip(self._conditions, self._on_columns, strict=True):
             is_negated = condition.holds_if_missing
             wanted = condition.opposite if is_negated else condition
-            results = [each.matches(keys, objects) for each in filters]
+            results = [list(map(_certain, each.matches(keys, objects))) for each in filters]
             results += [self._in_raw(batch, name, wanted) for name in self._raw_columns(wanted)]
-            found = [before and any(shown) != is_negated for before, *shown in zip(found, *results, strict=True)]
-        return pa.array(found, pa.bool_())
+            shown = map(max, zip([_Match.NO] * len(batch), *results, strict=True))
+            holds = (_certain(each != _Match.YES) for each in shown) if is_negated else shown
+            found = list(map(min, found, holds))
+        if _Match.UNCLEAR in found:
+            raise self._unclear_error(batch, found.index(_Match.UNCLEAR))
+        return TableRows(batch.filter(pa.array([each == _Match.NO for each in found], pa.bool_())))
+
+    def _unclear_error(self, batch: pa.RecordBatch, row: int) -> MisuseError:
+        raw = next(filter(None, (_as_bytes(batch, name)[row] for name in [*self._raw, self._raw_key])))
+        guards = [f"and {'.'.join(each.path)} != null" for each in self._conditions if each.operator in _EQUAL]
+        return MisuseError(
+            f"a record that is stored raw has a value of the filter, but not as a field: {raw[:_SHOWN_BYTES]!r}",
+            hint=f'to keep such records, add `{" ".join(guards)}`; to erase them, name their text: `$ ~ "TEXT"`',
+        )
 
     def _raw_columns(self, condition: _Condition) -> list[str]:
         if condition.is_on_key:
@@ -153,37 +182,50 @@ class Matcher:
         is_of_record = condition.path[0] in OPTIONAL_COLUMNS and condition.path[0] not in _VALUE_ROOTS
         return [] if is_of_record and self._is_column(condition) else self._raw
 
-    def _in_raw(self, batch: pa.RecordBatch, column: str, condition: _Condition) -> list[bool]:
-        """Returns which rows show a value in these bytes. For `=`, that includes those that the filter cannot read."""
+    def _in_raw(self, batch: pa.RecordBatch, column: str, condition: _Condition) -> list[_Match]:
+        """Returns which rows show a value in these bytes, including those that the filter cannot read."""
         raws = _as_bytes(batch, column)
         found = FieldFilter(str(condition)).matches(raws, raws)
         is_bad = column != self._state.record.value
-        if condition.operator not in _EQUAL or (self._state.reading.has_fields and not is_bad):
-            return found
-        return [shown or _has_value(raw, condition, is_bad=is_bad) for shown, raw in zip(found, raws, strict=True)]
+        is_searched = condition.field and (condition.operator in _EQUAL or condition.is_null_test)
+        if not is_searched or (self._state.reading.has_fields and not is_bad):
+            return list(map(_certain, found))
+        pairs = zip(found, raws, strict=True)
+        return [
+            _search(raw, condition, is_bad=is_bad) if raw and not shown else _certain(shown) for shown, raw in pairs
+        ]
 
 
-def _has_value(raw: bytes | None, condition: _Condition, *, is_bad: bool) -> bool:
+def _certain(holds: bool) -> _Match:
+    return _Match.YES if holds else _Match.NO
+
+
+def _search(raw: bytes, condition: _Condition, *, is_bad: bool) -> _Match:
+    """Looks for `"field": value` in bytes that may be no JSON, or have another shape than the table."""
     spellings = {condition.operand.encode(), json.dumps(condition.operand)[1:-1].encode()}
-    if raw is None or not any(each in raw for each in spellings):
-        return False
-    is_object = _is_object(raw)
-    # The object of a bad row may be in an envelope, which the filter does not open.
-    if is_object and not is_bad:
-        return False
-    word = b"(?:" + b"|".join(map(re.escape, spellings)) + rb")(?![\w@-]|\.\w)"
+    may_match = condition.is_null_test or any(each in raw for each in spellings)
+    # The filter has read an object. That of a bad row may be in an envelope, which the filter does not open.
+    if not may_match or (not is_bad and _is_object(raw)):
+        return _Match.NO
     # A row is often bad because a value stands in place of the object that should have it.
-    names = [name.encode() for name in condition.path if not name.isdecimal()] or [condition.path[-1].encode()]
-    colon = rb'[\\"]+\s*:[\s\\"\[]*'
-    if re.search(b'"(?i:' + b"|".join(map(re.escape, names)) + b")" + colon + word, raw):
-        return True
+    any_key = _key_pattern(condition.field)
+    own_key = _key_pattern(condition.field[-1:])
+    if condition.is_null_test:
+        return _certain(bool(re.search(own_key + rb"(?!\s*null)", raw)))
+    value = rb"(?<![\w.@-])(?:" + b"|".join(map(re.escape, spellings)) + rb")(?![\w@-]|\.\w)"
     # Or the field has a list or an object in place of its value.
-    field = b'"(?i:' + re.escape(names[-1]) + b")"
-    if re.search(field + rb'[\\"]+\s*:\s*[\[{][^\]}]*?(?<![\w.@-])' + word, raw):
-        return True
-    if re.search(b"(?i:" + re.escape(names[-1]) + rb')\\?"', raw):
-        return False
-    return not is_object and bool(re.search(rb"(?<![\w.@-])" + word, raw))
+    if re.search(any_key + rb'[\s\\"\[]*' + value + b"|" + own_key + rb"\s*[\[{][^\]}]*?" + value, raw):
+        return _Match.YES
+    if _is_object(raw) or not re.search(value, raw):
+        return _Match.NO
+    if ADDRESS.fullmatch(condition.operand):
+        return _Match.YES
+    return _Match.NO if re.search(own_key, raw) else _Match.UNCLEAR
+
+
+def _key_pattern(names: Sequence[str]) -> bytes:
+    """Matches one of these keys with its colon, also inside a JSON string."""
+    return b'"(?i:' + b"|".join(re.escape(name.encode()) for name in names) + rb')[\\"]+\s*:'
 
 
 def _is_object(raw: bytes) -> bool:

@@ -136,10 +136,8 @@ def _leaks(batch: pa.RecordBatch, state: State) -> Iterator[tuple[pa.Array, str]
     lists = hashed_lists(found, rules, state.fields)
     addresses = rules.new_addresses(found, state.fields)
     private = f"(?:{_names_of_fields(rules)}|{ADDRESS.pattern})"
-    all_rows = pa.array(range(len(batch)), pa.int64())
-    # The other columns are only read for the dead letters.
-    columns = [name for name in batch.column_names if name not in _RAW_COLUMNS]
-    waiting = [_Field(name, batch[name], all_rows) for name in columns]
+    # Raw columns are only read for the dead letters.
+    waiting = [column for column in _columns(batch) if column.path not in _RAW_COLUMNS]
     while waiting:
         path, values, rows = field = waiting.pop()
         if rules.drops(path):
@@ -160,6 +158,23 @@ def _leaks(batch: pa.RecordBatch, state: State) -> Iterator[tuple[pa.Array, str]
 def _private_key(path: str) -> str:
     place = f"`{path}`, which is not in `keep`," if path else "it"
     return f"{place} has a key that is an email address, or the name of a dropped or hashed field"
+
+
+def fields_with_values(rows: TableRows) -> set[str]:
+    batch = pa.record_batch(rows)
+    waiting = _columns(batch)
+    found = set()
+    while waiting:
+        field = waiting.pop()
+        if field.values.null_count < len(field.values):
+            found.add(field.path)
+            waiting += _inside(field)
+    return found
+
+
+def _columns(batch: pa.RecordBatch) -> list[_Field]:
+    rows = pa.array(range(len(batch)), pa.int64())
+    return [_Field(name, batch[name], rows) for name in batch.column_names]
 
 
 def _inside(field: _Field) -> list[_Field]:
