@@ -317,6 +317,7 @@ def _connected(adapt: Callable[[str], None] | None = None, memory_bytes: int | N
                 folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="headwater-"))
                 limits = {"threads": _THREADS, "memory_limit": f"{memory_bytes}B", "temp_directory": folder}
                 connection = duckdb.connect(config=_CONFIG | limits)
+                connection.execute("SET enable_progress_bar = false")
             yield stack.enter_context(closing(connection))
     except HeadwaterError:
         raise
