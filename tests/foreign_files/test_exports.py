@@ -59,7 +59,7 @@ def own_files(foreign: ForeignFiles, table: Lake) -> list[Path]:
 @pytest.mark.long
 @pytest.mark.parametrize("partition_by", [None, "__timestamp"])
 def test_appends_new_columns_and_merges(table: Lake, monkeypatch: pytest.MonkeyPatch, partition_by: str | None) -> None:
-    monkeypatch.setattr("headwater.lake._formats.delta.CHECKPOINT_COMMITS", 2)
+    monkeypatch.setattr("headwater.lake._formats.delta_log.CHECKPOINT_COMMITS", 2)
     foreign = ForeignFiles()
     for amount in (1, 2, 0.5, 3):
         table.send([{"amount": amount}] * 2, days=[0, 1])
@@ -105,7 +105,7 @@ def test_retention(table: Lake, tmp_path: Path) -> None:
 @pytest.mark.long
 def test_the_current_state(table: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("headwater.lake._formats.delta.KEPT_SECONDS", 0)
-    monkeypatch.setattr("headwater.lake._formats.iceberg.KEPT_SECONDS", 0)
+    monkeypatch.setattr("headwater.lake._formats.iceberg_transaction.KEPT_SECONDS", 0)
     foreign = ForeignFiles()
     for n in range(5):
         with headwater.Producer(table.target) as producer:
@@ -174,7 +174,7 @@ def test_a_file_that_is_saved_during_a_merge(directory: Lake, monkeypatch: pytes
     assert others == {"new.txt": b"new", "notes.txt": b"second version", ".DS_Store": b"first version"}
 
 
-@pytest.mark.parametrize("step", ["data_files.Commit._finish", "local.LocalStore.move"])
+@pytest.mark.parametrize("step", ["data_files.Commit._finish", "local.LocalStore.move_all"])
 def test_the_leftovers_of_a_killed_export(directory: Lake, step: str) -> None:
     code = f"""
 import os, sys, headwater

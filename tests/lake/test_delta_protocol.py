@@ -11,7 +11,7 @@ import pytest
 from deltalake import DeltaTable, QueryBuilder
 from headwater import lake
 from headwater.errors import StorageError
-from headwater.lake._formats import delta as delta_format
+from headwater.lake._formats import delta_log
 from headwater.lake._formats.delta_actions import needed_protocol
 from headwater.lake._stores.local import LocalStore
 from support.delta_protocol import check_log, entries
@@ -84,14 +84,14 @@ def test_an_export_continues_after_the_rewrite_for_a_wider_type(delta, monkeypat
     delta.send([{"v": 1}])
     delta.export()
     delta.send([{"v": 0.5}])
-    append = delta_format.DeltaTable.append_entry
+    append = delta_log.DeltaLog.append
 
     def append_and_stop(*arguments):
         append(*arguments)
         raise RuntimeError("stopped")
 
     with monkeypatch.context() as patch:
-        patch.setattr(delta_format.DeltaTable, "append_entry", append_and_stop)
+        patch.setattr(delta_log.DeltaLog, "append", append_and_stop)
         with pytest.raises(Exception, match="stopped"):
             delta.export()
     assert delta.column("v") == [1]
@@ -111,9 +111,9 @@ def test_readers_and_writers_get_the_same_features(reader, features):
 
 def commit_days_ago(delta, monkeypatch, ages):
     """Returns the versions that the log has afterwards."""
-    monkeypatch.setattr(delta_format, "CHECKPOINT_COMMITS", 2)
+    monkeypatch.setattr(delta_log, "CHECKPOINT_COMMITS", 2)
     for days in ages:
-        monkeypatch.setattr(delta_format, "_now_ms", lambda days=days: int(time.time() * 1000) - days * DAY_MS)
+        monkeypatch.setattr(delta_log, "now_ms", lambda days=days: int(time.time() * 1000) - days * DAY_MS)
         delta.send(1)
         delta.export()
     delta.check_complete()

@@ -169,7 +169,7 @@ def test_power_fails_at_each_step(local: Lake, tmp_path: Path) -> None:
     local.export()
     local.send([{"amount": 0.5}] * 2)
     with ExitStack() as descriptors, pytest.MonkeyPatch.context() as patch:
-        patch.setattr("headwater.lake._formats.delta.CHECKPOINT_COMMITS", 2)
+        patch.setattr("headwater.lake._formats.delta_log.CHECKPOINT_COMMITS", 2)
         disk = Disk(tmp_path, descriptors)
         disk.watch(patch)
         local.export(merge=True)
@@ -223,6 +223,20 @@ def test_a_power_failure_leaves_the_old_or_the_new_table(directory: Lake, tmp_pa
         assert directory.column() == [0, 1, 2, 3]
         assert len(list(Path(directory.to).rglob("table.parquet"))) == 1
     assert counts == {old, 4}
+
+
+def test_a_new_folder_costs_one_sync(new_lake: Callable[..., Lake], monkeypatch: pytest.MonkeyPatch) -> None:
+    def syncs(days: int) -> int:
+        table = new_lake()
+        table.send(days, days=range(days))
+        synced: list[Path] = []
+        monkeypatch.setattr("headwater.lake._stores.disk.sync_path", synced.append)
+        table.export(partition_by="__timestamp")
+        return len(synced)
+
+    few = syncs(1)
+    assert few <= 16
+    assert syncs(6) == few + 5
 
 
 def test_a_reader_finds_a_manifest_that_an_overwrite_moves(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import pickle
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import headwater
+import pyarrow as pa
 import pytest
 from deltalake import DeltaTable
 from headwater import connect, lake, streams
 from headwater._runtime.topics import without_private_topics
-from headwater.errors import CorruptRecordError, DataLossError, MisuseError
+from headwater._sources.source import TopicSource
+from headwater.errors import CorruptRecordError, DataLossError, MisuseError, StorageError
 from headwater.lake._commits.merge import SIMILAR_FILES_MIN
 from headwater.lake._formats.directory import ParquetDirectory
 from headwater.lake._records.feed import Feed
@@ -123,6 +126,62 @@ def test_a_query_that_the_export_and_the_retention_overtake(
 
     monkeypatch.setattr(Feed, step, overtaken)
     assert directory.scan(on_data_loss=on_data_loss)["n"].to_pylist() == list(range(6))
+
+
+def overtake(table: Lake, values: Any = 2, **options: Any) -> None:
+    """Exports and deletes all records, also some that a running scan must not return."""
+    table.send(values)
+    table.export(**options)
+    headwater.Admin(table.target).delete_records(table.topic)
+
+
+def pinned_scan(table: Lake, **options: Any) -> headwater.Scan:
+    """Returns a scan of 2 exported records and 6 others. As a pickle, it has none of them in memory."""
+    table.send(2)
+    table.export()
+    table.send(6)
+    return pickle.loads(pickle.dumps(headwater.scan(table.topic, table.target, lake=table.to, **options)))
+
+
+@pytest.mark.strict_warnings
+def test_an_overtaken_scan_continues_in_the_table(local: Lake) -> None:
+    scan = pinned_scan(local)
+    overtake(local, [{"new": 1}], merge=local.format != "parquet")
+    assert sorted(pa.table(scan)["n"].to_pylist()) == list(range(8))
+    assert scan.count() == 8
+
+
+@pytest.mark.filterwarnings("ignore:.*file stream")
+def test_an_overtaken_scan_repeats_no_row(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    def two_rows_and_the_rest(source: TopicSource) -> Iterator[Any]:
+        monkeypatch.undo()
+        yield from source.plan.narrow({0: (0, 3)}).batches()
+        # The table takes over the records up to 5, and the topic keeps the others.
+        directory.export(end=3, merge=True)
+        headwater.Admin(directory.target).delete_records({(directory.topic, 0): 3, (directory.topic, 1): 3})
+        yield from source.plan.narrow({1: (1, 4)}).batches()
+
+    scan = pinned_scan(directory, columns=["n"])
+    monkeypatch.setattr(TopicSource, "batches", two_rows_and_the_rest)
+    assert sorted(pa.table(scan)["n"].to_pylist()) == list(range(8))
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+def test_an_overtaken_scan_takes_no_other_rows_from_the_table(new_lake: Callable[..., Lake]) -> None:
+    widened = new_lake()
+    scan = pinned_scan(widened, start=1)
+    overtake(widened, [{"n": 0.5}])
+    with pytest.raises(StorageError, match="moved from the topic to its table"):
+        scan.to_arrow()
+
+    skipped = new_lake()
+    scan = pinned_scan(skipped)
+    headwater.Admin(skipped.target).delete_records({(skipped.topic, 0): 2})
+    with pytest.raises(DataLossError):
+        scan.to_arrow()
+    overtake(skipped, on_data_loss="deleted")
+    with pytest.raises(StorageError, match="moved from the topic to its table"):
+        scan.to_arrow()
 
 
 def test_a_query_still_reports_a_real_loss(directory: Lake) -> None:

@@ -244,6 +244,25 @@ def test_iceberg_sort_order_wider_types_and_data_path(iceberg: IcebergOwner, tmp
     assert all("/elsewhere/" in task.file.file_path for task in table.scan().plan_files())
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("version", ["1", "2"])
+def test_iceberg_manifests_are_merged(iceberg: IcebergOwner, version: str) -> None:
+    properties = {"format-version": version, "commit.manifest.min-count-to-merge": "3"}
+    iceberg.create(pa.schema([("n", pa.int64())]), properties=properties)
+    for _ in range(4):
+        iceberg.add({})
+    assert lake.merge(iceberg.lake.to, **iceberg.options) == 4
+    table = iceberg.table()
+    snapshots = table.snapshots()
+    assert [len(each.manifests(table.io)) for each in snapshots] == [1, 2, 1, 2, 2]
+    assert [each.summary.operation.value for each in snapshots] == [*["append"] * 4, "replace"]
+    assert [each.summary["total-data-files"] for each in snapshots] == ["1", "2", "3", "4", "1"]
+    entries = snapshots[2].manifests(table.io)[0].fetch_manifest_entry(table.io)
+    expected = [(each.snapshot_id, each.sequence_number) for each in reversed(snapshots[:3])]
+    assert [(each.snapshot_id, each.sequence_number) for each in entries] == expected
+    assert iceberg.rows("n") == [(0,), (1,), (2,), (3,)]
+
+
 def test_iceberg_column_that_was_dropped_and_added_again(iceberg: IcebergOwner) -> None:
     iceberg.add({"email": "a"})
     iceberg.drop_column("email")
@@ -273,7 +292,7 @@ def test_iceberg_deletion_whose_history_has_expired(iceberg: IcebergOwner) -> No
 
 @pytest.mark.long
 def test_the_current_state_keeps_tags_and_branches(iceberg: IcebergOwner, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.lake._formats.iceberg.KEPT_SECONDS", -60)
+    monkeypatch.setattr("headwater.lake._formats.iceberg_transaction.KEPT_SECONDS", -60)
     keys = "abcbb"
     for n, key in enumerate(keys):
         with headwater.Producer(iceberg.lake.target) as producer:

@@ -353,7 +353,7 @@ def test_mistakes_change_nothing(directory: Lake, tmp_path: Path) -> None:
 def test_delta_offsets_survive_maintenance(
     new_lake: Callable[..., Lake], store: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("headwater.lake._formats.delta.CHECKPOINT_COMMITS", 2)
+    monkeypatch.setattr("headwater.lake._formats.delta_log.CHECKPOINT_COMMITS", 2)
     delta = new_lake("delta", store)
     delta.send([{"city": "Oslo"}] * 5)
     delta.export(commit_records=1)

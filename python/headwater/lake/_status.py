@@ -19,7 +19,7 @@ from headwater.lake._records.plans import Plans, ends_of, pin
 from headwater.lake._state.reading import Reading
 from headwater.lake._state.state import Flaw, State
 from headwater.lake._tables.stored_rows import count_bad_rows
-from headwater.lake._tables.table import Format, Table
+from headwater.lake._tables.table import Format, Table, until_no_conflict
 
 
 @dataclass(frozen=True)
@@ -55,7 +55,7 @@ def describe_table(
         records=sum(file.rows for file in files),
         files=len(files),
         size=sum(file.size for file in files),
-        columns=opened.column_names(),
+        columns=opened.schema.column_names(),
     )
 
 
@@ -141,7 +141,7 @@ def _stored(table: Table) -> TableStatus:
             last_commit=_time(table.committed_ms()),
         )
 
-    return table.read_newest(counted)
+    return until_no_conflict(counted)
 
 
 def _with_topic(stored: TableStatus, state: State | None, plans: Plans) -> TableStatus:

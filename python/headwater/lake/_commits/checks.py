@@ -136,7 +136,7 @@ def check_has_periods(table: Table, state: State) -> None:
             hint="export to a new table with only one of them in `partition_by`",
             arguments=arguments,
         )
-    if not (table.has_periods(state) if table.state else times):
+    if not (table.schema.has_periods(state) if table.state else times):
         raise MisuseError(
             "`retention` deletes whole folders, but the table is not partitioned by a time",
             hint="export to a new table with a time in `partition_by`",

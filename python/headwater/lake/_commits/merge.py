@@ -18,7 +18,7 @@ from headwater.lake._formats.detection import Location, open_existing
 from headwater.lake._messages import log
 from headwater.lake._state.partitioning import Folder
 from headwater.lake._tables.data_files import FILE_BYTES_MAX, SMALL_BYTES_MAX, Encoding, committing
-from headwater.lake._tables.table import DataFile, Partition, Table, replaced_files
+from headwater.lake._tables.table import DataFile, Partition, Table, change_newest, replaced_files
 
 # While following, a merge needs this many files, with `GROWTH_MIN` times the rows of the largest. Merging each new file
 # into the large one would rewrite the same rows at every commit.
@@ -60,7 +60,7 @@ def merge(
 def merge_files(table: Table, encoding: Encoding, *, only_similar: bool, has_warned: bool = False) -> int:
     """Returns the number of replaced files. `has_warned` says that this run has merged before."""
     replaced = 0
-    while merged := table.change_newest(partial(_merge_once, table, encoding, only_similar=only_similar)):
+    while merged := change_newest(table, partial(_merge_once, table, encoding, only_similar=only_similar)):
         # If every commit replaces files, a file stream already repeats rows without a merge.
         if not (table.lists_files or replaced or has_warned or (table.state and table.state.current)):
             log.warning(_REPEATED_IN_STREAMS, table.name)

@@ -16,7 +16,7 @@ from headwater.lake._messages import log, warn
 from headwater.lake._options import DAY_SECONDS
 from headwater.lake._state.state import Flaw
 from headwater.lake._tables.stored_rows import describe_files, report_missing
-from headwater.lake._tables.table import EPOCH, Table
+from headwater.lake._tables.table import EPOCH, Table, change_newest
 
 # Iceberg and Delta keep the files of an expired period for this long, so that running queries can finish.
 GRACE = timedelta(days=1)
@@ -48,7 +48,7 @@ class Expiry:
 
 def prune(table: Table, first_day: date | None = None, *, accepted_gap: str | None = None) -> None:
     """Removes the periods that end before `first_day`, and the missing files, from the newest version of a table."""
-    table.change_newest(lambda: _prune_loaded(table, first_day, accepted_gap))
+    change_newest(table, lambda: _prune_loaded(table, first_day, accepted_gap))
 
 
 def _prune_loaded(table: Table, first_day: date | None, accepted_gap: str | None) -> None:
@@ -63,8 +63,7 @@ def _prune_loaded(table: Table, first_day: date | None, accepted_gap: str | None
             expired.append(file)
         else:
             kept.append(file)
-    missing = table.missing(kept)
-    table.hide(expired)
+    missing = table.storage.missing(kept)
     if expired or missing:
         if table.gap != accepted_gap:
             table.check_no_gap()
@@ -82,9 +81,8 @@ def _prune_loaded(table: Table, first_day: date | None, accepted_gap: str | None
 def _delete_periods(table: Table, first_day: date) -> None:
     """Deletes our data files of the periods that end before a day, which only earlier versions list."""
     level = table.state.partitioning.time_level if table.state else None
-    if level is None or (stored := table.stored_files()) is None:
+    if level is None:
         return
-    store, paths = stored
     period = re.compile(rf"(?:^|/){level.added_column}=([0-9-]+)/")
 
     def has_expired(path: str) -> bool:
@@ -92,4 +90,4 @@ def _delete_periods(table: Table, first_day: date) -> None:
         days = level.days_of(found[1]) if found else None
         return days is not None and days.last < first_day
 
-    store.delete_all(filter(has_expired, paths))
+    table.storage.delete(filter(has_expired, table.storage.own_paths()))

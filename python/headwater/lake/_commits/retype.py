@@ -120,7 +120,7 @@ def _plan(
                 from headwater.lake._rules.masking import overlaid_columns
 
                 fields = overlaid_columns(state.fields, fields)
-            after = with_columns(state, table, found, fields)
+            after = with_columns(state, table.schema, found, fields)
             warn_about_mixed_meanings(state, after, found)
             return after, retyping
         kept += texts

@@ -169,7 +169,7 @@ def _dropped_fields(before: State, after: State) -> list[str]:
 
 def _outdated_files(table: Table, before: State, after: State, changed: list[str]) -> list[DataFile]:
     """Returns the files that a commit of `after` must write again."""
-    has_other_types = table.retyped(after) if table.has_schema else changed
+    has_other_types = table.schema.retyped(after) if table.has_schema else changed
     has_new_values = Migration(before.schema.inference, after.schema.inference).affects(after.fields)
     has_dropped_fields = before.reading.has_had_rows and _dropped_fields(before, after)
     return table.files() if has_other_types or has_new_values or has_dropped_fields else []

@@ -45,7 +45,10 @@ def open_table(
     if catalog is None:
         table = _in_store(store_at(name, storage_options), format, storage_options)
     else:
-        table = _iceberg(name, catalog, storage_options)
+        _require_iceberg()
+        from headwater.lake._formats.iceberg_in_catalog import IcebergInCatalog
+
+        table = IcebergInCatalog(name, catalog, storage_options)
     table.refresh()
     return table
 
@@ -69,8 +72,7 @@ def open_lake(
         return store.location, None
     if format not in (None, "iceberg") or not name or "/" in name:
         raise MisuseError("with many topics, a catalog needs the format iceberg and the name of a namespace")
-    require("pyarrow", "iceberg")
-    require("pyiceberg", "iceberg")
+    _require_iceberg()
     from headwater.lake._formats.iceberg_catalogs import open_catalog
 
     return name, open_catalog(catalog, storage_options)
@@ -136,14 +138,14 @@ def _in_store(store: Store, format: Format | None, storage_options: StorageOptio
 
             return DeltaTable(store)
         case "iceberg":
-            return _iceberg(store.location, store, storage_options)
+            _require_iceberg()
+            from headwater.lake._formats.iceberg_directory import IcebergDirectory
+
+            return IcebergDirectory(store, storage_options)
         case _:
             return ParquetDirectory(store)
 
 
-def _iceberg(name: str, catalog: Any, storage_options: StorageOptions) -> Table:
+def _require_iceberg() -> None:
     require("pyarrow", "iceberg")
     require("pyiceberg", "iceberg")
-    from headwater.lake._formats.iceberg import IcebergTable
-
-    return IcebergTable(name, catalog, storage_options)

@@ -45,7 +45,9 @@ from headwater._headwater import TableColumns, exchange_paths, manifest_file, ma
 from headwater._process.platforms import CAN_EXCHANGE_PATHS
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import ConflictError
+from headwater.lake._formats.errors import unsupported_error
 from headwater.lake._formats.manifest import Manifest, manifest_from_text, manifest_to_text
+from headwater.lake._formats.storage import StoreStorage
 from headwater.lake._messages import log
 from headwater.lake._state.partitioning import Folder, folder_name, free_folder_column
 from headwater.lake._state.state import State
@@ -56,7 +58,17 @@ from headwater.lake._stores.scratch import remove_unfinished, scratch_directory
 from headwater.lake._stores.store import OWN_FOLDER, Store
 from headwater.lake._tables.data_files import example_folder
 from headwater.lake._tables.folders import check_empty_text
-from headwater.lake._tables.table import DataFile, NewFile, Partitioner, Table, Transaction, replaced_files
+from headwater.lake._tables.table import (
+    DataFile,
+    NewFile,
+    Partitioner,
+    Storage,
+    Table,
+    TableSchema,
+    Transaction,
+    change_newest,
+    replaced_files,
+)
 
 MANIFEST = "table.parquet"
 # An empty file that shows which folder the manifest has or will have.
@@ -73,6 +85,38 @@ class _Found(NamedTuple):
     manifest: Manifest
 
 
+class _DirectorySchema(TableSchema):
+    def adapted(self, state: State) -> State:
+        if self.state:
+            return state
+        # DuckDB and Spark read the folders of a boolean as text. So these get a copy, and the files keep the field.
+        types = state.fields.types()
+        levels = list(state.partitioning.levels)
+        for at, level in enumerate(levels):
+            if types.get((level.source,)) == "boolean" and not level.added_column:
+                column = free_folder_column(f"{level.source}_folder", state.all_columns.names)
+                levels[at] = replace(level, added_column=column)
+        return replace(state, partitioning=replace(state.partitioning, levels=tuple(levels)))
+
+
+class _DirectoryStorage(StoreStorage):
+    """Also finds the files that do not have their names yet."""
+
+    def __init__(self, store: Store, manifest: Manifest) -> None:
+        super().__init__(store)
+        self._staged = manifest.staged
+
+    def open(self, file: DataFile) -> IO[bytes]:
+        with suppress(KeyError, FileNotFoundError):
+            return self._store.open(self._staged[file.path])
+        return super().open(file)
+
+    def local_path(self, file: DataFile) -> Path | None:
+        staged = self._staged.get(file.path)
+        path = self._store.local_path(staged) if staged else None
+        return path if path and path.exists() else super().local_path(file)
+
+
 class ParquetDirectory(Table):
     format = "parquet"
     has_schema = False
@@ -82,6 +126,7 @@ class ParquetDirectory(Table):
         self.name = store.location
         self.scratch = store.scratch
         self.store = store
+        self.schema = _DirectorySchema()
         self.can_overwrite = isinstance(store, LocalStore)
         self._stored: bytes | None = None
         self._manifest = Manifest()
@@ -89,6 +134,8 @@ class ParquetDirectory(Table):
         self._parsed: _Found | None = None
         # Where the loaded manifest is.
         self._folder: str | None = None
+        # The content of the last manifest whose commit `recover` has completed.
+        self._recovered: bytes | None = None
         # A killed writer may have left barrier files.
         self._may_have_barriers = True
 
@@ -103,7 +150,7 @@ class ParquetDirectory(Table):
                 yield from self._folders_with(name, folder)
 
     def refresh(self) -> None:
-        self.state = None
+        self.schema = _DirectorySchema()
         self._folder = None
         self._stored = None
         self._manifest = Manifest()
@@ -112,7 +159,8 @@ class ParquetDirectory(Table):
         if found := self._manifests() or self._manifests():
             # A power failure during the move can leave it in both folders. `recover` then repeats the move.
             newest = max(found, key=lambda each: (each.manifest.commit, each.folder != _manifest_folder(each.state)))
-            self.state, self._folder, self._stored, self._manifest = newest
+            state, self._folder, self._stored, self._manifest = newest
+            self.schema = _DirectorySchema(state)
             self.order_id = self._manifest.order_id
 
     def _manifests(self) -> list[_Found]:
@@ -135,18 +183,12 @@ class ParquetDirectory(Table):
             raise StorageError(f"the manifest of `{self.name}` is damaged", hint="export to a new table")
         return found
 
-    def files(self) -> list[DataFile]:
+    @property
+    def storage(self) -> Storage:
+        return _DirectoryStorage(self.store, self._manifest)
+
+    def entries(self) -> list[DataFile]:
         return list(self._manifest.files.values())
-
-    def open(self, file: DataFile) -> IO[bytes]:
-        with suppress(KeyError, FileNotFoundError):
-            return self.store.open(self._manifest.staged[file.path])
-        return self.store.open(file.path)
-
-    def local_path(self, file: DataFile) -> Path | None:
-        staged = self._manifest.staged.get(file.path)
-        path = self.store.local_path(staged) if staged else None
-        return path if path and path.exists() else self.store.local_path(file.path)
 
     def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
         return _DirectoryTransaction(self, state)
@@ -167,32 +209,17 @@ class ParquetDirectory(Table):
                 self._folder + MANIFEST, manifest_file(self.file_columns(self.state), manifest), self._stored
             )
 
-    def adapted(self, state: State) -> State:
-        if self.state:
-            return state
-        # DuckDB and Spark read the folders of a boolean as text. So these get a copy, and the files keep the field.
-        types = state.fields.types()
-        levels = list(state.partitioning.levels)
-        for at, level in enumerate(levels):
-            if types.get((level.source,)) == "boolean" and not level.added_column:
-                column = free_folder_column(f"{level.source}_folder", state.all_columns.names)
-                levels[at] = replace(level, added_column=column)
-        return replace(state, partitioning=replace(state.partitioning, levels=tuple(levels)))
-
     def file_columns(self, state: State) -> TableColumns:
         # pyarrow rejects a column that is both in a file and in the name of its folder.
         columns = state.columns.without(state.folder_columns or [state.partitioning.topic_column])
         if not columns.names:
-            raise self.unsupported("its files need a column besides those of its folders")
+            raise unsupported_error(self.name, "its files need a column besides those of its folders")
         if not state.partitioning.levels:
             return columns
         return columns.with_metadata({"pandas": columns.pandas_types(state.all_columns.without(columns.names))})
 
-    def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
-        paths = self.store.paths()
-        return [file for file in files if file.path not in paths]
-
     def hide(self, files: Sequence[DataFile]) -> None:
+        """Deletes files that the next commit removes, because readers would still see them afterwards."""
         if not files:
             return
         assert self._folder is not None
@@ -215,6 +242,7 @@ class ParquetDirectory(Table):
         places = {path: [] if path in dropped else [entry] for path, entry in self._manifest.files.items()}
         keeps_order = not removed and all(map(_keeps_positions, files))
         staged: dict[str, str] = {}
+        uploads: dict[str, Path] = {}
         moves_rows = deletes_removed and bool(removed)
         with self.store.locked(folder):
             if isinstance(self.store, LocalStore) and self.store.read(folder + MANIFEST) != self._stored:
@@ -231,7 +259,8 @@ class ParquetDirectory(Table):
                 place = file.replaces[0].path if file.replaces else path
                 places.setdefault(place, []).append(DataFile(path, file.folder, file.rows, file.size))
                 staged[path] = f"{STAGED}/{number}-{new_name(f'{STAGED}/{number}')}"
-                self.store.upload(file.local, staged[path])
+                uploads[staged[path]] = file.local
+            self.store.upload_all(uploads)
             manifest = Manifest(
                 commit=number,
                 files={entry.path: entry for entries in places.values() for entry in entries},
@@ -245,8 +274,8 @@ class ParquetDirectory(Table):
             )
             content = manifest_file(self.file_columns(state), manifest_to_text(manifest, state))
             self.store.write_if(folder + MANIFEST, content, self._stored)
-        self.refresh()
-        self.recover()
+            self.refresh()
+            self.recover()
 
     def overwriting(self) -> AbstractContextManager[Table]:
         return self._new_table(self.store.root) if isinstance(self.store, LocalStore) else super().overwriting()
@@ -266,7 +295,7 @@ class ParquetDirectory(Table):
                     hint="export again when the topic has records",
                 )
             files = [NewFile(root / file.path, file.folder, file.rows, file.size) for file in new.files()]
-            self.change_newest(lambda: self.replace_manifest(state, files, self.files(), deletes_removed=True))
+            change_newest(self, lambda: self.replace_manifest(state, files, self.files(), deletes_removed=True))
 
     def _reserve(self, folder: str) -> str:
         """Keeps two exporters from creating the table with different partitioning. Returns `folder`."""
@@ -276,7 +305,7 @@ class ParquetDirectory(Table):
         self.refresh()
         if self.state:
             raise ConflictError
-        raise self.unsupported("an export with another partitioning has started to create it")
+        raise unsupported_error(self.name, "an export with another partitioning has started to create it")
 
     def _staged(self) -> dict[str, int]:
         """Returns the staged files, with the numbers of their commits."""
@@ -288,7 +317,7 @@ class ParquetDirectory(Table):
         return numbers
 
     def recover(self) -> None:
-        if self.state is None or self._folder is None:
+        if self.state is None or self._folder is None or self._stored == self._recovered:
             return
         if isinstance(self.store, LocalStore):
             remove_unfinished(self.store.root / OWN_FOLDER)
@@ -307,6 +336,7 @@ class ParquetDirectory(Table):
                 self.store.delete(staged)
             if self._folder != manifest_folder:
                 self._move_manifest(self._folder, manifest_folder)
+            self._recovered = self._stored
 
     def _publish_all(self, unpublished: set[str]) -> None:
         """Gives these staged files their names, and deletes the files that the loaded commit has replaced."""
@@ -334,8 +364,7 @@ class ParquetDirectory(Table):
         for folder in sorted(folders, reverse=True):
             self._publish(folder, folders[folder], replaced[folder])
             self.store.delete_if_empty(folder)
-        for path, staged in added.items():
-            self.store.move(staged, path)
+        self.store.move_all(added)
 
     def _barrier(self, folder: str) -> str:
         return f"{folder}/unfinished-commit-{self._manifest.commit}.parquet"
@@ -397,6 +426,7 @@ class _DirectoryTransaction(Transaction):
         self._table.replace_manifest(state, files, removed, deletes_removed=True)
 
     def remove(self, state: State, files: Sequence[DataFile]) -> None:
+        self._table.hide(files)
         self._table.replace_manifest(state, [], files, deletes_removed=False)
 
 

@@ -13,19 +13,21 @@ import re
 import threading
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from typing import Any
+from typing import Any, cast
 
 import pydantic
 import requests
 from pyiceberg import catalog as catalogs
 from pyiceberg import exceptions
 from pyiceberg.catalog import Catalog
+from pyiceberg.utils.config import Config
 
 from headwater._runtime.redaction import Redactor, secrets_in
 from headwater._runtime.waits import waiting
 from headwater.errors import ConfigError, HeadwaterError, MisuseError, StorageError
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.iceberg_files import with_own_files
+from headwater.lake._formats.iceberg_glue import check_new_namespace, glue_command, is_glue
 from headwater.lake._stores.store import SLOW_SECONDS, StorageOptions
 
 OUTAGES = (
@@ -108,7 +110,7 @@ def open_catalog(given: object, storage_options: StorageOptions) -> Catalog:
     if isinstance(given, Catalog):
         catalog = copy.copy(given)
     elif isinstance(given, str) and not re.search("[:/@=]", given):
-        settings = catalogs._ENV_CONFIG.get_catalog_config(given) or {}
+        settings = Config().get_catalog_config(given) or {}
         if not settings:
             raise ConfigError(
                 f"the Iceberg catalog `{given}` has no settings",
@@ -116,7 +118,7 @@ def open_catalog(given: object, storage_options: StorageOptions) -> Catalog:
             )
         try:
             with catalog_errors(f"load the Iceberg catalog `{given}`", settings):
-                catalog = catalogs.load_catalog(given)
+                catalog = catalogs.load_catalog(given, **cast("dict[str, Any]", settings))
         except StorageError as error:
             if isinstance(error.__context__, ValueError | exceptions.NotInstalledError):
                 raise ConfigError(error.message) from None
@@ -129,47 +131,7 @@ def open_catalog(given: object, storage_options: StorageOptions) -> Catalog:
             arguments={"catalog": None},
         )
     catalog.properties = with_own_files(catalog.properties, storage_options)
-    # The tables of many topics get a catalog that is adjusted already.
-    if hasattr(catalog, "_update_glue_table") and "_update_glue_table" not in vars(catalog):
-        _adjust_glue(catalog)
     return catalog
-
-
-def _is_glue(catalog: Catalog) -> bool:
-    """Returns whether a catalog is Glue, through its own API or its REST endpoint."""
-    return hasattr(catalog, "_update_glue_table") or catalog.properties.get("rest.signing-name") == "glue"
-
-
-def _adjust_glue(catalog: Any) -> None:
-    update = catalog._update_glue_table
-    is_s3_tables = getattr(catalog, "_is_s3tables_database", None)
-
-    def update_and_keep_comments(
-        database_name: str, table_name: str, table_input: dict[str, Any], version_id: str
-    ) -> None:
-        """Keeps the comments, the description and the owner, which only Glue stores and pyiceberg would erase.
-
-        `version_id` makes Glue reject the update if they change meanwhile.
-        """
-        old = catalog._get_glue_table(database_name, table_name)
-        comments = {each["Name"].lower(): each.get("Comment") for each in old["StorageDescriptor"].get("Columns", ())}
-        for column in table_input["StorageDescriptor"]["Columns"]:
-            if comment := comments.get(column["Name"].lower()):
-                column.setdefault("Comment", comment)
-        kept = {name: old[name] for name in ("Description", "Owner") if old.get(name)}
-        update(database_name, table_name, kept | table_input, version_id)
-
-    def is_known_as_s3_tables(database_name: str) -> bool:
-        """Treats a denial as no. pyiceberg asks at each commit, which would need the right to read the database."""
-        try:
-            return bool(is_s3_tables and is_s3_tables(database_name))
-        except Exception as error:
-            if _is_denial(error):
-                return False
-            raise
-
-    catalog._update_glue_table = update_and_keep_comments
-    catalog._is_s3tables_database = is_known_as_s3_tables
 
 
 def table_names(catalog: Catalog, namespace: str) -> list[str]:
@@ -197,7 +159,7 @@ def create_table(catalog: Catalog, name: str, **definition: Any) -> None:
         try:
             _create_with_location(catalog, name, definition)
         except exceptions.NoSuchNamespaceError:
-            _check_new_namespace(catalog, name)
+            check_new_namespace(catalog, name)
             hint = "check the name, or let an administrator create the namespace"
             with (
                 catalog_errors(
@@ -207,23 +169,6 @@ def create_table(catalog: Catalog, name: str, **definition: Any) -> None:
             ):
                 catalog.create_namespace(namespace)
             _create_with_location(catalog, name, definition)
-
-
-def _check_new_namespace(catalog: Catalog, name: str) -> None:
-    """Raises a `ConfigError` if the table would have no location in a namespace that the export creates."""
-    # At the REST endpoint, `warehouse` names the catalog. The catalog of S3 Tables chooses the locations.
-    warehouse = catalog.properties.get("warehouse", "")
-    if _is_glue(catalog) and "://" not in warehouse and "s3tablescatalog" not in warehouse:
-        raise ConfigError(
-            f"Glue has no database for the table `{name}`",
-            hint=f"check the name, or create the database with a location: {_glue_command('create', name)}",
-        ) from None
-
-
-def _glue_command(verb: str, name: str) -> str:
-    database = ".".join(Catalog.namespace_from(name))
-    option = f" --name {database}" if verb == "update" else ""
-    return f"`aws glue {verb}-database{option} --database-input Name={database},LocationUri=s3://BUCKET/PREFIX`"
 
 
 def _create_with_location(catalog: Catalog, name: str, definition: dict[str, Any]) -> None:
@@ -236,7 +181,7 @@ def _create_with_location(catalog: Catalog, name: str, definition: dict[str, Any
         properties = catalog.load_namespace_properties(Catalog.namespace_from(name))
         parent = properties.get("location") or properties.get("LocationUri")
         if not parent:
-            how = f" with {_glue_command('update', name)}" if _is_glue(catalog) else ""
+            how = f" with {glue_command('update', name)}" if is_glue(catalog) else ""
             raise ConfigError(
                 f"the catalog has no location for the table `{name}`: {_described(error, (catalog.properties,))}",
                 hint=f"add a `location` to its existing namespace{how}, or create the empty table yourself",

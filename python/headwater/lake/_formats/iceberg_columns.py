@@ -10,27 +10,31 @@ from typing import Any
 
 import pyarrow as pa
 from pyiceberg import exceptions, partitioning, transforms
-from pyiceberg.catalog import Catalog
+from pyiceberg.io.pyarrow import pyarrow_to_schema
 from pyiceberg.schema import Schema
 from pyiceberg.table import Table as PyIcebergTable
-from pyiceberg.table import Transaction, update
+from pyiceberg.table import update
 from pyiceberg.table.metadata import TableMetadata
 from pyiceberg.table.sorting import SortOrder
 
 from headwater.errors import MisuseError
-from headwater.lake._formats.layout import JsonType, Layout, PartitionField
+from headwater.lake._formats.iceberg_updates import Updates
+from headwater.lake._formats.layout import JsonType, Layout
+from headwater.lake._formats.nested_types import children_of, with_children
+from headwater.lake._formats.stored_partitioning import PartitionField
 from headwater.lake._state.partitioning import UNITS
 
+FIELD_ID = b"PARQUET:field_id"
 TRANSFORM_KINDS: dict[str, Any] = {kind: kind for kind in ("identity", *UNITS)}
 
 
-def change_columns(transaction: Transaction, metadata: TableMetadata, layout: Layout) -> None:
-    """Adds the changes that give a table the columns of a layout."""
+def column_changes(metadata: TableMetadata, layout: Layout) -> Updates:
+    """Returns the changes that give a table the columns of a layout."""
     ids = count(metadata.last_column_id + 1)
     stored = json.loads(metadata.schema().model_dump_json())
-    changed = layout.merged(stored, json.loads(Catalog._convert_schema_if_needed(layout.columns).model_dump_json()))
+    changed = layout.merged(stored, json.loads(without_ids(layout.columns).model_dump_json()))
     if changed == stored:
-        return
+        return Updates()
     # Iceberg cannot change `long` to `double`, so the rewritten files get a new column with the old name.
     new_ids: dict[int, int] = {}
     fields = [_with_new_ids(each, ids, new_ids, is_new=each["name"] in layout.retyped) for each in changed["fields"]]
@@ -55,7 +59,28 @@ def change_columns(transaction: Transaction, metadata: TableMetadata, layout: La
         update.AssertCurrentSchemaId.model_validate({"current-schema-id": metadata.current_schema_id}),
         update.AssertLastAssignedFieldId.model_validate({"last-assigned-field-id": metadata.last_column_id}),
     )
-    transaction._apply(tuple(updates), requirements)
+    return Updates(tuple(updates), requirements)
+
+
+def partition_changes(table: PyIcebergTable, layout: Layout) -> Updates:
+    """Returns the changes that give a table the new partitioning of a layout."""
+    if not layout.new_partitioning:
+        return Updates()
+    # This transaction only numbers the fields, and is never committed.
+    draft = table.transaction()
+    with draft.update_spec() as changed:
+        for name in layout.new_partitioning:
+            changed.add_identity(name)
+    spec = draft.table_metadata.spec()
+    is_new = spec.spec_id not in table.specs()
+    updates: list[Any] = [update.AddPartitionSpecUpdate(spec=spec)] if is_new else []
+    updates.append(update.SetDefaultSpecUpdate.model_validate({"spec-id": -1 if is_new else spec.spec_id}))
+    last_id = {"last-assigned-partition-id": table.metadata.last_partition_id}
+    requirements = (
+        update.AssertLastAssignedPartitionId.model_validate(last_id),
+        update.AssertDefaultSpecId.model_validate({"default-spec-id": table.metadata.default_spec_id}),
+    )
+    return Updates(tuple(updates), requirements)
 
 
 @contextmanager
@@ -102,7 +127,7 @@ def partition_fields(spec: partitioning.PartitionSpec, schema: Schema) -> list[P
     return list(map(converted, spec.fields))
 
 
-def specs_without_source(table: PyIcebergTable) -> set[int]:
+def specs_without_source(table: TableMetadata) -> set[int]:
     """Returns the partitionings by a column that was dropped. pyiceberg cannot write their manifests again."""
     known = table.schema().field_ids
     found = set()
@@ -112,12 +137,25 @@ def specs_without_source(table: PyIcebergTable) -> set[int]:
     return found
 
 
+def without_ids(columns: pa.Schema) -> Schema:
+    """Converts columns to those of Iceberg. Each field has the id -1."""
+
+    def marked(type: pa.DataType) -> pa.DataType:
+        fields = {
+            name: each.with_type(marked(each.type)).with_metadata({**(each.metadata or {}), FIELD_ID: "-1"})
+            for name, each in children_of(type).items()
+        }
+        return with_children(type, fields) if fields else type
+
+    return pyarrow_to_schema(pa.schema(list(marked(pa.struct(columns)))))
+
+
 def with_ids(type: pa.DataType, iceberg: Any) -> pa.DataType:
     """Adds the ids by which Iceberg's readers find the fields in a file."""
 
     def marked(field: pa.Field, known: Any) -> pa.Field:
         field = field.with_type(with_ids(field.type, known.field_type))
-        return field.with_metadata({"PARQUET:field_id": str(known.field_id)})
+        return field.with_metadata({FIELD_ID: str(known.field_id)})
 
     if pa.types.is_struct(type):
         known = {field.name: field for field in iceberg.fields}

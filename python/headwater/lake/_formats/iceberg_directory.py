@@ -1,4 +1,4 @@
-"""What pyiceberg lacks for a table that is only a directory: a catalog.
+"""An Iceberg table that is only a directory, and needs no catalog.
 
 The layout is that of Iceberg's Hadoop tables, which Spark, DuckDB and pyiceberg open by their path. Creating
 `metadata/vN.metadata.json` is the commit, and `metadata/version-hint.text` tells readers the newest N.
@@ -7,27 +7,38 @@ The layout is that of Iceberg's Hadoop tables, which Spark, DuckDB and pyiceberg
 from __future__ import annotations
 
 import re
-from typing import Any
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from posixpath import basename
+from typing import IO
 
 from pyiceberg.catalog.noop import NoopCatalog
-from pyiceberg.table import CommitTableResponse, Table
+from pyiceberg.table import Table as PyIcebergTable
+from pyiceberg.table import update
 from pyiceberg.table.metadata import TableMetadata, TableMetadataUtil, new_table_metadata
 from pyiceberg.table.sorting import UNSORTED_SORT_ORDER
-from pyiceberg.table.update import (
-    AddSnapshotUpdate,
-    RemoveSnapshotsUpdate,
-    TableRequirement,
-    TableUpdate,
-    update_table_metadata,
-)
 
 from headwater.errors import MisuseError
 from headwater.lake._errors import ConflictError
+from headwater.lake._formats.iceberg import IcebergTable, local_path, new_table, open_file
 from headwater.lake._formats.iceberg_files import Buckets, TableFileIO
-from headwater.lake._formats.iceberg_snapshots import expired_snapshots
+from headwater.lake._formats.iceberg_snapshots import (
+    expired_snapshots,
+)
+from headwater.lake._formats.iceberg_transaction import IcebergTransaction
+from headwater.lake._formats.iceberg_updates import Updates, snapshot_removal
+from headwater.lake._formats.storage import StoreStorage
+from headwater.lake._state.state import State
 from headwater.lake._stores.bucket import BucketStore
+from headwater.lake._stores.file_names import is_own_data_path
 from headwater.lake._stores.store import StorageOptions, Store
-from headwater.lake._tables.table import KEPT_SECONDS
+from headwater.lake._tables.table import (
+    KEPT_SECONDS,
+    STATE_PROPERTY,
+    DataFile,
+    Storage,
+    Transaction,
+)
 
 HINT = "metadata/version-hint.text"
 # Every version lists all snapshots, so an unlimited history would make each commit slower than the last. Further
@@ -35,78 +46,128 @@ HINT = "metadata/version-hint.text"
 SNAPSHOTS_MAX = 100
 
 
-class DirectoryCatalog(NoopCatalog):
-    """The catalog of the one table in a store."""
+class _DirectoryStorage(StoreStorage):
+    def __init__(self, table: IcebergDirectory, store: Store) -> None:
+        # A tag or a second branch asks to keep the files of its snapshot.
+        is_ours = table.loaded is not None and len(table.loaded.metadata.refs) <= 1
+        super().__init__(store, table.id if is_ours else None, table.in_store)
+        self._table = table
 
+    def open(self, file: DataFile) -> IO[bytes]:
+        return open_file(self._table, file)
+
+    def local_path(self, file: DataFile) -> Path | None:
+        return local_path(file)
+
+    def delete(self, paths: Iterable[str], *, keeping: Iterable[DataFile] = ()) -> None:
+        super().delete(map(self._in_store, paths), keeping=keeping)
+
+
+class IcebergDirectory(IcebergTable):
     def __init__(self, store: Store, storage_options: StorageOptions) -> None:
-        super().__init__("directory")
-        self.store = store
+        super().__init__(store.location, {})
+        self.scratch = store.scratch
+        self._store = store
         self._io = TableFileIO(Buckets(storage_options, store if isinstance(store, BucketStore) else None).properties())
-        # The version that the next commit follows.
-        self._version = 0
-        self._metadata: TableMetadata
+
+    @property
+    def storage(self) -> Storage:
+        return _DirectoryStorage(self, self._store)
+
+    @property
+    def id(self) -> str:
+        assert self.loaded is not None
+        return str(self.loaded.metadata.table_uuid)
+
+    def in_store(self, location: str) -> str:
+        return location.removeprefix(f"{self.name}/")
 
     def _newest(self) -> int:
-        matches = (re.fullmatch(r"v(\d+)\.metadata\.json", name) for name in self.store.names("metadata", "v"))
-        return max((int(match[1]) for match in matches if match), default=0)
+        return max(map(_version, self._store.names("metadata", "v")), default=0)
 
-    def _location(self) -> str:
-        return f"{self.store.location}/{_file(self._version)}"
+    def _table(self, metadata: TableMetadata, version: int) -> PyIcebergTable:
+        location = f"{self.name}/{_file(version)}"
+        return PyIcebergTable(("directory", "table"), metadata, location, self._io, NoopCatalog("directory"))
 
-    def _table(self) -> Table:
-        return Table(("directory", "table"), self._metadata, self._location(), self._io, self)
-
-    def load(self) -> Table | None:
-        self._version = self._newest()
-        if not self._version:
-            return None
-        with self.store.open(_file(self._version)) as file:
-            self._metadata = TableMetadataUtil.parse_raw(file.read().decode())
-        if self._metadata.location != self.store.location:
+    def _load(self) -> PyIcebergTable | None:
+        with self.errors("load"):
+            version = self._newest()
+            if not version:
+                return None
+            with self._store.open(_file(version)) as file:
+                metadata = TableMetadataUtil.parse_raw(file.read().decode())
+        if metadata.location != self.name:
             raise MisuseError(
-                f"the Iceberg table has absolute paths, and was created as `{self._metadata.location}`",
+                f"the Iceberg table has absolute paths, and was created as `{metadata.location}`",
                 hint="name it in exactly that form; if it was moved or copied, move it back",
             )
-        return self._table()
+        return self._table(metadata, version)
 
-    def stage(self, **definition: Any) -> Table:
-        """Returns a table that its first commit creates."""
-        self._metadata = new_table_metadata(sort_order=UNSORTED_SORT_ORDER, location=self.store.location, **definition)
-        return self._table()
+    def error_text(self) -> str | None:
+        return self._store.error()
 
-    def commit_table(
-        self, table: Table, requirements: tuple[TableRequirement, ...], updates: tuple[TableUpdate, ...]
-    ) -> CommitTableResponse:
-        added = sum(isinstance(update, AddSnapshotUpdate) for update in updates)
-        kept = max(SNAPSHOTS_MAX - added, 1)
-        removed: set[int] = set()
-        for update in updates:
-            if isinstance(update, RemoveSnapshotsUpdate):
-                removed.update(update.snapshot_ids)
-        oldest = {snapshot.snapshot_id for snapshot in self._metadata.snapshots[:-kept]}
-        if expired := oldest.intersection(expired_snapshots(self._metadata, KEPT_SECONDS)) - removed:
-            updates += (RemoveSnapshotsUpdate.model_validate({"snapshot-ids": sorted(expired)}),)
-        previous = self._location() if self._version else None
-        metadata = update_table_metadata(self._metadata, updates, metadata_location=previous)
-        # The write fails after any other commit, so the `requirements` need no check.
-        self.store.write_if(_file(self._version + 1), metadata.model_dump_json().encode(), None)
-        if self._newest() > self._version + SNAPSHOTS_MAX:
-            # We are so far behind that this version had already been deleted, so the write did not conflict.
-            self.store.delete(_file(self._version + 1))
-            raise ConflictError
-        self._version += 1
-        self._metadata = metadata
-        self.update_hint()
-        if self._version > SNAPSHOTS_MAX + 1:
-            self.store.delete(_file(self._version - SNAPSHOTS_MAX - 1))
-        return CommitTableResponse.model_validate({"metadata": metadata, "metadata-location": self._location()})
+    def set_error_text(self, text: str | None) -> None:
+        self._store.set_error(text)
 
-    def update_hint(self) -> None:
-        self.store.recover()
+    def recover(self) -> None:
+        self._store.recover()
         # Looks again after writing, in case it has overwritten the hint of a newer commit.
-        while (newest := self._newest()) and self.store.read(HINT) != b"%d" % newest:
-            self.store.write(HINT, b"%d" % newest)
+        while (newest := self._newest()) and self._store.read(HINT) != b"%d" % newest:
+            self._store.write(HINT, b"%d" % newest)
+
+    def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
+        if self.loaded is None:
+            # The first commit creates the table.
+            properties = {STATE_PROPERTY: state.to_text()}
+            self._use(self._table(new_table_metadata(*new_table(state), UNSORTED_SORT_ORDER, self.name, properties), 0))
+        return IcebergTransaction(self, state, deletes_replaced=deletes_replaced)
+
+    def claim(self) -> None:
+        self._store.claim(self.format)
+
+    def data_location(self, path: str) -> str:
+        return f"{self.name}/{path}"
+
+    def upload(self, local: Path, location: str) -> None:
+        self._store.upload(local, self.in_store(location))
+
+    def deletable(self, *, deletes_replaced: bool) -> Callable[[str], bool]:
+        return lambda location: deletes_replaced or is_own_data_path(self.id, self.in_store(location))
+
+    def _send(self, table: PyIcebergTable, updates: Updates, denied: str) -> None:
+        previous = _version(basename(table.metadata_location))
+        version = previous + 1
+        with self.errors("commit to", denied):
+            changes = (updates + _expiry(table.metadata, updates)).changes
+            location = table.metadata_location if previous else None
+            metadata = update.update_table_metadata(table.metadata, changes, metadata_location=location)
+            # The write fails after any other commit, so the requirements need no check.
+            self._store.write_if(_file(version), metadata.model_dump_json().encode(), None)
+            if self._newest() > previous + SNAPSHOTS_MAX:
+                # We are so far behind that this version had already been deleted, so the write did not conflict.
+                self._store.delete(_file(version))
+                raise ConflictError
+            self.recover()
+            if version > SNAPSHOTS_MAX + 1:
+                self._store.delete(_file(version - SNAPSHOTS_MAX - 1))
+            self._adopt(table, metadata, f"{self.name}/{_file(version)}")
+
+
+def _expiry(metadata: TableMetadata, updates: Updates) -> Updates:
+    """Removes the expired snapshots that would exceed `SNAPSHOTS_MAX` after these updates."""
+    kept = max(SNAPSHOTS_MAX - len(updates.of_type(update.AddSnapshotUpdate)), 1)
+    oldest = {snapshot.snapshot_id for snapshot in metadata.snapshots[:-kept]}
+    for removal in updates.of_type(update.RemoveSnapshotsUpdate):
+        oldest.difference_update(removal.snapshot_ids)
+    expired = oldest.intersection(expired_snapshots(metadata, KEPT_SECONDS))
+    return snapshot_removal(expired) if expired else Updates()
 
 
 def _file(version: int) -> str:
     return f"metadata/v{version}.metadata.json"
+
+
+def _version(name: str) -> int:
+    """Returns 0 for the name of another file."""
+    found = re.fullmatch(r"v(\d+)\.metadata\.json", name)
+    return int(found[1]) if found else 0

@@ -185,6 +185,10 @@ class _SyncedWriter(io.BufferedWriter):
 class _SyncedFile(PyArrowFile):
     """Is synced when it is closed, so that a commit never names a file that a power failure can lose."""
 
+    def __init__(self, location: str, path: str, file_system: Any) -> None:
+        super().__init__(location, path, file_system)
+        self._local = Path(path)
+
     def create(self, overwrite: bool = False) -> Any:
-        make_directory(Path(self._path).parent)
-        return _SyncedWriter(io.FileIO(self._path, "w" if overwrite else "x"))
+        make_directory(self._local.parent)
+        return _SyncedWriter(io.FileIO(self._local, "w" if overwrite else "x"))

@@ -1,4 +1,4 @@
-"""Counts, writes and expires the snapshots of an Iceberg table, where pyiceberg does not do what an export needs."""
+"""Searches, counts and expires the snapshots of an Iceberg table, where pyiceberg does not do what an export needs."""
 
 from __future__ import annotations
 
@@ -6,41 +6,13 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import pairwise
-from typing import Any
 
-import pyarrow as pa
 from pyiceberg import manifest
-from pyiceberg.conversions import to_bytes
 from pyiceberg.table import Table as PyIcebergTable
-from pyiceberg.table import Transaction
 from pyiceberg.table.metadata import TableMetadata
-from pyiceberg.table.snapshots import Operation, Snapshot, Summary
-from pyiceberg.table.update.snapshot import _OverwriteFiles
-from pyiceberg.typedef import EMPTY_DICT, Record
-
-from headwater.lake._tables.arrow import bounds
-from headwater.lake._tables.table import NewFile
+from pyiceberg.table.snapshots import Snapshot
 
 POSITION_PROPERTY = "headwater.position"
-
-
-class Removal(_OverwriteFiles):
-    """Writes a snapshot that removes files. pyiceberg would call each one an `overwrite`, which stops streams."""
-
-    def __init__(self, operation: Operation, transaction: Transaction, properties: dict[str, str]) -> None:
-        super().__init__(Operation.OVERWRITE, transaction, transaction._table.io, snapshot_properties=properties)
-        self._stored_operation = operation
-
-    def _build_manifest_evaluator(self, spec_id: int) -> Callable[[manifest.ManifestFile], bool]:
-        # Accept every manifest. The threads of pyiceberg share its own evaluator, which can then overlook one.
-        return lambda _: True
-
-    def _existing_manifests(self) -> list[manifest.ManifestFile]:
-        # Drop the manifests that only record removals, which pyiceberg would keep forever.
-        return [each for each in super()._existing_manifests() if each.has_added_files() or each.has_existing_files()]
-
-    def _summary(self, snapshot_properties: dict[str, str] = EMPTY_DICT) -> Summary:
-        return Summary(self._stored_operation, **super()._summary(snapshot_properties).additional_properties)
 
 
 def history(metadata: TableMetadata, snapshot: Snapshot | None) -> Iterator[Snapshot]:
@@ -112,28 +84,3 @@ def count_rows(table: PyIcebergTable) -> int:
     manifests = snapshot.manifests(table.io) if snapshot else []
     data = [each for each in manifests if each.content == manifest.ManifestContent.DATA]
     return sum((each.added_rows_count or 0) + (each.existing_rows_count or 0) for each in data)
-
-
-def manifest_entry(file: NewFile, path: str, columns: pa.Schema, metadata: Any) -> manifest.DataFile:
-    """Returns the entry of a file in a manifest."""
-    lows = {}
-    highs = {}
-    nulls = {}
-    for field, low, high, null_count in bounds(file, columns):
-        column = metadata.schema().find_field(field.name)
-        lows[column.field_id] = to_bytes(column.field_type, low)
-        highs[column.field_id] = to_bytes(column.field_type, high)
-        nulls[column.field_id] = null_count
-    return manifest.DataFile.from_args(
-        content=manifest.DataFileContent.DATA,
-        file_path=path,
-        file_format=manifest.FileFormat.PARQUET,
-        partition=Record(*file.partition),
-        record_count=file.rows,
-        file_size_in_bytes=file.size,
-        value_counts=dict.fromkeys(nulls, file.rows),
-        null_value_counts=nulls,
-        lower_bounds=lows,
-        upper_bounds=highs,
-        spec_id=metadata.default_spec_id,
-    )

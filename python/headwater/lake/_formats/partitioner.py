@@ -11,13 +11,14 @@ import pyarrow.compute as pc
 
 from headwater._headwater import TableRows
 from headwater.errors import MisuseError
-from headwater.lake._formats.layout import PartitionField, SharedTable
 from headwater.lake._formats.nested_types import (
     FieldPath,
     child_values,
     children_of,
     has_required,
 )
+from headwater.lake._formats.shared_schema import SharedSchema
+from headwater.lake._formats.stored_partitioning import PartitionField, StoredPartitioning
 from headwater.lake._messages import warn
 from headwater.lake._state.partitioning import UNITS, FolderValue
 from headwater.lake._state.state import State
@@ -27,13 +28,13 @@ from headwater.lake._tables.table import Partitioner, Place
 class SharedPartitioner(Partitioner):
     """Divides rows by the fields of a table. A key is the number of a field's value, which can have any type."""
 
-    def __init__(self, table: SharedTable, state: State, fields: Sequence[PartitionField]) -> None:
+    def __init__(self, schema: SharedSchema, state: State, fields: Sequence[PartitionField]) -> None:
         # The key columns get random names, which cannot collide with the fields of a record.
         super().__init__([uuid4().hex for _ in fields])
-        self._table_name = table.name
+        self._table_name = schema.name
         self._fields = fields
-        self._required = [each for each in table.stored_columns if has_required(each)]
-        self._folder_of = table.folder_finder(state, fields)
+        self._required = [each for each in schema.columns if has_required(each)]
+        self._folder_of = StoredPartitioning(schema.columns, fields).folder_finder(state)
         # For each field, its values by their numbers, and the reverse.
         self._values: list[list[Any]] = [[] for _ in fields]
         self._numbers: list[dict[Any, int]] = [{} for _ in fields]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NamedTuple
@@ -10,8 +9,8 @@ from typing import NamedTuple
 from headwater._headwater import Migration, TableColumns
 from headwater._sources.source import Source
 from headwater.lake._readers.selection import Selection
+from headwater.lake._readers.snapshot import Snapshot
 from headwater.lake._state.state import State
-from headwater.lake._tables.table import DataFile, Table
 
 
 class LocalFile(NamedTuple):
@@ -55,25 +54,33 @@ class LocalFiles:
         return any(file.current_size() is None for file in self.files)
 
 
-def needs_conversion(columns: TableColumns, stored: State, whole: State) -> bool:
-    """Returns whether the files of the state `stored` have other values or names than these columns of `whole`."""
+def has_other_values(columns: TableColumns, stored: State, whole: State) -> bool:
+    """Returns whether the files of the state `stored` have other names, types or values than columns of `whole`."""
     if stored.schema.original_columns or whole.schema.original_columns:
         return True
     if Migration(stored.schema.inference, whole.schema.inference).affects(whole.fields):
         return True
     stored_types = stored.fields.types()
+    return any(stored_types.get(path, type) != type for path, type in columns.types().items())
+
+
+def local_files(rows: Snapshot, columns: TableColumns) -> list[LocalFile] | None:
+    """Returns None if these columns need a conversion, or a file is not local or has changed since it was listed."""
     # The files have a `variant` as text in which a string has no quotes.
-    return any(type == "variant" or stored_types.get(path, type) != type for path, type in columns.types().items())
-
-
-def local_files(table: Table, files: Sequence[DataFile], stored: State) -> list[LocalFile] | None:
-    """Returns None if one of the files is not on a local disk, or has changed since the table was loaded."""
+    if has_other_values(columns, rows.stored, rows.whole) or "variant" in columns.types().values():
+        return None
+    table = rows.address.table()
+    # DuckDB would convert these by other rules, such as with the time zone of its session.
+    if any(map(table.schema.has_other_type, [*columns.names, *rows.selection.columns])):
+        return None
     found = []
-    for file in files:
-        path = table.local_path(file)
+    for file in rows.selected_files():
+        if not file.rows:
+            continue
+        path = table.storage.local_path(file)
         if path is None:
             return None
-        local = LocalFile(path, file.size, file.rows, table.partition_values(file, stored).values)
+        local = LocalFile(path, file.size, file.rows, table.partition_values(file, rows.stored).values)
         if local.current_size() != file.size:
             return None
         found.append(local)

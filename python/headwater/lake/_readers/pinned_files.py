@@ -61,7 +61,7 @@ def read_pinned(
         except FileNotFoundError:
             table = address.newest()
             # A file that is still listed has either been deleted by the user, or has just got its final name.
-            is_deleted = file in table.files() and table.missing([file])
+            is_deleted = file in table.files() and table.storage.missing([file])
             if is_deleted or order_id is None or table.order_id != order_id:
                 message = f"`{file.path}` was deleted or replaced after the scan began"
                 raise FileChangedError(message, hint="scan again") from None

@@ -13,21 +13,21 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from posixpath import dirname
 from typing import Any
 
 from headwater._clients.read_options import ReadOptions
 from headwater._clients.types import Offsets
 from headwater._display.notebook import note_once
 from headwater._headwater import ExportPlan, Loss, TableColumns
-from headwater._runtime.checkpoints import warn_of_loss
+from headwater._runtime.checkpoints import accept, warn_of_loss
+from headwater._sources.names import MARKERS
 from headwater._sources.pushdown import intersect
 from headwater.errors import BrokerError, CorruptRecordError, MisuseError, StorageError
 from headwater.lake._errors import FileChangedError
 from headwater.lake._messages import warn
 from headwater.lake._readers.pinned_files import lowest_values
 from headwater.lake._readers.selection import Bound, Selection
-from headwater.lake._readers.snapshot import Records, Snapshot, TableAddress, needed_fields
+from headwater.lake._readers.snapshot import Records, Snapshot, TableAddress, in_reading_order, needed_fields
 from headwater.lake._records.bad_records import first_misfit, warn_about_bad_rows
 from headwater.lake._records.columns import with_rules
 from headwater.lake._records.feed import Feed, overlap
@@ -97,7 +97,7 @@ class _Pinning:
         table = self._table
         state = self._stored
         selection = self._selection
-        files = sorted(table.files(), key=lambda file: (dirname(file.path), file.first_row, file.path))
+        files = in_reading_order(table.files())
         if missing := self._missing(selection.among(files, state)):
             self._lacks(f"files of the table `{table.name}` are missing", lambda _: report_missing(table, [*missing]))
             files = [file for file in files if file not in missing]
@@ -290,11 +290,34 @@ class _Pinning:
     def _missing(self, files: list[DataFile]) -> set[DataFile]:
         """Returns the files that someone has deleted. A file that was merged just now is not one of them."""
         table = self._table
-        missing = {file.path for file in table.missing(files)}
+        missing = {file.path for file in table.storage.missing(files)}
         if not missing:
             return set()
         newest = self._address.newest()
-        return set(newest.missing([file for file in newest.files() if file.path in missing]))
+        return set(newest.storage.missing([file for file in newest.files() if file.path in missing]))
+
+
+def check_history(rows: Snapshot, on_data_loss: str) -> None:
+    """Reports why the rows may give a wrong current state."""
+    location = rows.address.location
+    if Flaw.REPEATED_OFFSETS in rows.whole.flaws:
+        raise MisuseError(
+            f"the topic of `{location}` was recreated or truncated, so the offsets in the table do not tell "
+            "which row of a key is the last",
+            hint="leave out `lake` to get the current state of the records that the topic has now",
+            arguments={"lake": None},
+        )
+    if Flaw.DELETED_ROWS in rows.whole.flaws:
+        problem = f"rows of the table `{location}` have expired or were deleted, so keys may be missing or outdated"
+        accept([Loss("deleted", problem)], on_data_loss)
+    elif Flaw.SKIPPED_RECORDS in rows.whole.flaws or rows.lacks_beginning:
+        warn_of_loss(f"the table `{location}` lacks records of its topic, so keys may be missing or outdated")
+    markers = [name for name in MARKERS if name in rows.whole.fields.names]
+    if markers and rows.whole.reading.envelope == "connect":
+        warn(
+            f"the table `{location}` has `{markers[0]}` as an ordinary field, so rows that it deletes stay",
+            hint='export to a new table with `envelope="debezium"`',
+        )
 
 
 def _has_all_offsets(state: State, files: list[DataFile]) -> bool:

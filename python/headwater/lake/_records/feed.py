@@ -152,7 +152,7 @@ class Feed:
         # Check the stored values, because the types do not tell whether a `double` holds all integers exactly, and
         # inference does not see the values of Avro.
         wider = columns.with_wider_numbers(state.fields, after.fields) if found.inference else []
-        stricter = columns.restricted(state, after, table, found, inexact_fields(table, state, after, wider))
+        stricter = columns.restricted(state, after, table.schema, found, inexact_fields(table, state, after, wider))
         if stricter != state:
             records, found, after = self._infer(table, stricter, ends)
         warn_about_mixed_meanings(state, after, found)
@@ -171,7 +171,7 @@ class Feed:
                 records.prepare()
             found = types_of(records, state, has_offsets=position.offsets != state.offsets)
             self.check_encoded_types(state, ends, found)
-        after = columns.next_columns(state, table, found, stores_bad_rows=not self.has_dead_letters)
+        after = columns.next_columns(state, table.schema, found, stores_bad_rows=not self.has_dead_letters)
         return records, found, replace(after, position=position)
 
     def check_encoded_types(self, state: State, ends: dict[int, int], found: columns.RecordTypes) -> None:

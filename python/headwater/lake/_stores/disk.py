@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TypeVar
@@ -54,26 +54,34 @@ def rename(source: Path, target: Path) -> Path:
 
 
 def try_rename(source: Path, target: Path) -> bool:
-    """Gives a synced file its name durably. Returns False if the file system cannot rename it."""
-    make_directory(target.parent)
+    """Gives a synced file its name. Returns False if the file system cannot rename it."""
     try:
         rename(source, target)
     except OSError as error:
         if not (platforms.is_unsupported(error) or error.errno == errno.EXDEV):
             raise
         return False
-    sync(target.parent)
     return True
 
 
 def make_directory(path: Path) -> None:
     """Creates a directory and its parents durably."""
-    if not path.is_dir():
-        if path.parent == path:
-            raise StorageError(f"the drive `{path}` does not exist")
-        make_directory(path.parent)
+    make_directories([path])
+
+
+def make_directories(paths: Iterable[Path]) -> None:
+    """Like `make_directory`, with one sync for all that have the same parent."""
+    missing = [path for path in paths if not path.is_dir()]
+    if not missing:
+        return
+    parents = {path.parent for path in missing}
+    if drive := next((path for path in missing if path.parent == path), None):
+        raise StorageError(f"the drive `{drive}` does not exist")
+    make_directories(parents)
+    for path in missing:
         path.mkdir(exist_ok=True)
-        sync(path.parent)
+    for parent in parents:
+        sync(parent)
 
 
 @contextmanager

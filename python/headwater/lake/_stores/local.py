@@ -12,7 +12,7 @@ import hashlib
 import io
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
@@ -22,8 +22,15 @@ from headwater._headwater import volume_kind
 from headwater._process import platforms
 from headwater.lake._errors import ConflictError
 from headwater.lake._messages import warn
-from headwater.lake._stores.disk import locked_directory, make_directory, sync, try_rename, when_closed
-from headwater.lake._stores.scratch import scratch_directory
+from headwater.lake._stores.disk import (
+    locked_directory,
+    make_directories,
+    make_directory,
+    sync,
+    try_rename,
+    when_closed,
+)
+from headwater.lake._stores.scratch import scratch_file
 from headwater.lake._stores.store import OWN_FOLDER, Store
 
 # Holds the checksum, the path and the content of a write. It is valid if the checksum matches and the path exists.
@@ -40,17 +47,17 @@ class LocalStore(Store):
         self.root = root
         self._is_private = is_private
         self.location = root.as_posix()
-        self.scratch = root / OWN_FOLDER
+        self.scratch: Path = root / OWN_FOLDER
+        self._redo = root / REDO
         self._holds_lock = False
 
     @cached_property
     def has_links(self) -> bool:
         """Whether the file system has hard links. Those without report many different errors."""
-        with scratch_directory(self.scratch) as scratch:
-            file = scratch.new_path()
+        with scratch_file(self.scratch) as file, scratch_file(self.scratch) as link:
             file.write_bytes(b"")
             try:
-                os.link(file, scratch.new_path())
+                os.link(file, link)
             except OSError:
                 return False
         return True
@@ -61,7 +68,7 @@ class LocalStore(Store):
         if self._is_private or self.location in _unprotected or (self.has_links and format != "parquet"):
             return
         volume = volume_kind(self.root)
-        with locked_directory(self.root / OWN_FOLDER) as has_locks:
+        with locked_directory(self.scratch) as has_locks:
             if has_locks and (volume == "disk" or (volume is None and self.has_links)):
                 return
         _unprotected.add(self.location)
@@ -73,7 +80,7 @@ class LocalStore(Store):
 
     def unfinished_write(self) -> tuple[str, bytes] | None:
         """Returns the path and the content of a file that may be only partly written."""
-        with suppress(FileNotFoundError, NotADirectoryError), platforms.open_shared(self.root / REDO) as file:
+        with suppress(FileNotFoundError, NotADirectoryError), platforms.open_shared(self._redo) as file:
             checksum, _, rest = file.read().partition(b"\n")
             path, _, content = rest.partition(b"\n")
             if checksum != _checksum(rest):
@@ -84,7 +91,7 @@ class LocalStore(Store):
         return None
 
     def recover(self) -> None:
-        if (self.root / REDO).exists():
+        if self._redo.exists():
             with self.locked(OWN_FOLDER):
                 if unfinished := self.unfinished_write():
                     _write_in_place(self.root / unfinished[0], unfinished[1])
@@ -94,7 +101,8 @@ class LocalStore(Store):
         unfinished = self.unfinished_write()
         if unfinished and unfinished[0] == path:
             return io.BytesIO(unfinished[1])
-        return when_closed(lambda: platforms.open_shared(self.root / path), self.root / path)
+        file = self.root / path
+        return when_closed(lambda: platforms.open_shared(file), file)
 
     def local_path(self, path: str) -> Path:
         return self.root / path
@@ -107,14 +115,13 @@ class LocalStore(Store):
     def paths(self) -> set[str]:
         paths: set[str] = set()
         for folder, _, names in os.walk(self.root):
-            relative = Path(folder).relative_to(self.root)
-            paths.update((relative / name).as_posix() for name in names)
+            prefix = "".join(f"{part}/" for part in Path(folder).parts[len(self.root.parts) :])
+            paths.update(prefix + name for name in names)
         return paths
 
     @contextmanager
     def _temporary(self, content: bytes) -> Iterator[Path]:
-        with scratch_directory(self.scratch) as scratch:
-            file = scratch.new_path()
+        with scratch_file(self.scratch) as file:
             file.write_bytes(content)
             sync(file)
             yield file
@@ -123,11 +130,13 @@ class LocalStore(Store):
         # Avoid `write_file`: two writers would share its `PATH.tmp`, and a kill would leave that among the data files.
         target = self.root / path
         with self._temporary(content) as temporary:
+            make_directory(target.parent)
             if try_rename(temporary, target):
+                sync(target.parent)
                 return
         with self.locked(OWN_FOLDER):
             entry = f"{path}\n".encode() + content
-            _write_in_place(self.root / REDO, _checksum(entry) + b"\n" + entry)
+            _write_in_place(self._redo, _checksum(entry) + b"\n" + entry)
             _write_in_place(target, content)
             self.delete(REDO)
 
@@ -150,19 +159,31 @@ class LocalStore(Store):
         sync(target.parent)
 
     def upload(self, local: Path, path: str) -> None:
-        target = self.root / path
-        if try_rename(local, target):
-            return
-        # If this is cut off, no commit lists the copy yet, or the next writer repeats the move.
-        shutil.copyfile(local, target)
-        sync(target)
-        sync(target.parent)
-        local.unlink()
+        self.upload_all({path: local})
+
+    def upload_all(self, files: Mapping[str, Path]) -> None:
+        folders = {(self.root / path).parent for path in files}
+        make_directories(folders)
+        for path, local in files.items():
+            _put(local, self.root / path)
+        for folder in folders:
+            sync(folder)
 
     def move(self, source: str, path: str) -> None:
-        with suppress(FileNotFoundError):
-            self.upload(self.root / source, path)
-            sync((self.root / source).parent)
+        self.move_all({path: source})
+
+    def move_all(self, sources: Mapping[str, str]) -> None:
+        # Without locks, another writer may move the files or delete their folders meanwhile.
+        targets = {self.root / path: self.root / source for path, source in sources.items()}
+        folders = [*dict.fromkeys(target.parent for target in targets)]
+        make_directories(folders)
+        for target, source in targets.items():
+            with suppress(FileNotFoundError):
+                _put(source, target)
+        # The new names must be durable before the old ones are durably gone.
+        for folder in [*folders, *{source.parent for source in targets.values()}]:
+            with suppress(FileNotFoundError):
+                sync(folder)
 
     def delete(self, path: str) -> None:
         with suppress(FileNotFoundError):
@@ -184,17 +205,28 @@ class LocalStore(Store):
         if self._holds_lock:
             yield
             return
-        with locked_directory(self.root / OWN_FOLDER):
+        with locked_directory(self.scratch):
             self._holds_lock = True
             try:
                 self.recover()
                 # The last holder may have been killed between a rename and its sync.
-                sync(self.root / OWN_FOLDER)
+                sync(self.scratch)
                 with suppress(FileNotFoundError):
                     sync(self.root / folder)
                 yield
             finally:
                 self._holds_lock = False
+
+
+def _put(source: Path, target: Path) -> None:
+    """Gives a synced file another name, which the caller must sync."""
+    if try_rename(source, target):
+        return
+    # If this is cut off, no commit lists the copy yet, or the next writer repeats the move.
+    shutil.copyfile(source, target)
+    sync(target)
+    sync(target.parent)
+    source.unlink()
 
 
 def _checksum(content: bytes) -> bytes:

@@ -6,6 +6,7 @@ import shutil
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from contextvars import ContextVar
 from pathlib import Path
 
 from headwater.lake._errors import ConflictError
@@ -53,9 +54,25 @@ def remove_unfinished(parent: Path) -> None:
                     Scratch(other).remove()
 
 
+# The innermost scratch directory of this thread that is not in the temporary directory.
+_innermost: ContextVar[Scratch | None] = ContextVar("scratch", default=None)
+
+
+@contextmanager
+def scratch_file(parent: Path) -> Iterator[Path]:
+    """Yields the path for one file. During a commit, it is in the scratch directory of that commit."""
+    outer = _innermost.get()
+    if outer and outer.path.parent == parent:
+        yield outer.new_path()
+    else:
+        with scratch_directory(parent) as scratch:
+            yield scratch.new_path()
+
+
 @contextmanager
 def scratch_directory(parent: Path | None) -> Iterator[Scratch]:
     """Yields a new scratch directory, and removes those of killed processes."""
+    is_temporary = parent is None
     parent = parent or Path(tempfile.gettempdir())
     created = [folder for folder in (parent, *parent.parents) if not folder.exists()]
     make_directory(parent)
@@ -72,6 +89,8 @@ def scratch_directory(parent: Path | None) -> Iterator[Scratch]:
                 stack.enter_context(locked_directory(path))
                 break
         scratch = Scratch(path)
+        if not is_temporary:
+            stack.callback(_innermost.reset, _innermost.set(scratch))
         try:
             yield scratch
         finally:

@@ -68,6 +68,16 @@ class Store(ABC):
     def delete(self, path: str) -> None:
         """Deletes a file, unless it is gone."""
 
+    def upload_all(self, files: Mapping[str, Path]) -> None:
+        """Like `upload` for each path. The files can become durable in any order."""
+        for path, local in files.items():
+            self.upload(local, path)
+
+    def move_all(self, sources: Mapping[str, str]) -> None:
+        """Like `move` for each path. The moves can become durable in any order."""
+        for path, source in sources.items():
+            self.move(source, path)
+
     def delete_if_empty(self, folder: str) -> None:
         """Deletes a folder and its outer levels, unless they have files or are gone. A bucket has no empty folders."""
         return

@@ -131,8 +131,17 @@ class Commit:
             self._transaction.commit(self.state_to_store(), self.files, self.removed)
         except ConflictError:
             with suppress(HeadwaterError, OSError):
-                self._transaction.discard()
+                self._discard()
             raise
+
+    def _discard(self) -> None:
+        """Deletes the files of a rejected commit, which may have rows that the other writer has erased.
+
+        A repeated request can be rejected by its own first attempt, so the files that the table now lists stay.
+        """
+        if uploads := self._transaction.uploads:
+            self._table.refresh()
+            self._table.storage.delete(uploads, keeping=self._table.entries())
 
     def state_to_store(self) -> State:
         """Returns the state with the flaws of the new rows."""

@@ -51,7 +51,7 @@ def read(
     field_count = max(len(columns.types()), len(stored.types()), 1)
     rows_max = min(READ_ROWS_MAX, 1 + NULL_BYTES_MAX // (16 * field_count))
     indexes = None if positions is None else (positions.start - file.first_row, positions.stop - file.first_row)
-    with table.open(file) as source:
+    with table.storage.open(file) as source:
         try:
             reader = TableReader(source.seek(0, os.SEEK_END), read_range, stored, rows_max, indexes)
             batches = (rows.with_constants(constant_columns, constants) for rows in reader)

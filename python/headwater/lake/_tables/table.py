@@ -4,6 +4,8 @@
 
 A commit is one conditional write of files and offsets, which fails if the table has changed since `refresh`. So a
 crash, a lost response and a second exporter are all handled in the same way: load the table again.
+
+A `Table` loads and changes versions. Its `schema` answers questions about columns, and its `storage` has the bytes.
 """
 
 from __future__ import annotations
@@ -18,12 +20,11 @@ from pathlib import Path
 from typing import IO, Any, ClassVar, Literal, NamedTuple, TypeVar
 
 from headwater._headwater import TableColumns, TableRows
-from headwater.errors import MisuseError, OffsetError
+from headwater.errors import MisuseError, OffsetError, StorageError
 from headwater.lake._errors import ConflictError
 from headwater.lake._state.failure import Failure
 from headwater.lake._state.partitioning import Folder, FolderValue
 from headwater.lake._state.state import State, only
-from headwater.lake._stores.store import Store
 
 _Result = TypeVar("_Result")
 Format = Literal["parquet", "iceberg", "delta"]
@@ -54,6 +55,9 @@ class DataFile:
     partition: Partition = ()
     # The position of its first row among the rows of its folder; 0 in a table without `order_id`.
     first_row: int = field(default=0, compare=False)
+    # Why the table's metadata forbids replacing the file. Unless it `is_readable`, that also hides its rows.
+    obstacle: str | None = field(default=None, compare=False)
+    is_readable: bool = field(default=True, compare=False)
 
     @property
     def positions(self) -> range:
@@ -118,6 +122,8 @@ class Transaction(ABC):
     # Those that its files must have. The others are known from the place of a file.
     file_columns: TableColumns
     partitioner: Partitioner
+    # The paths in `Table.storage` of the files that it has stored, and that stay there if its commit is rejected.
+    uploads: Sequence[str] = ()
 
     @abstractmethod
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
@@ -127,19 +133,13 @@ class Transaction(ABC):
         """
 
     def remove(self, state: State, files: Sequence[DataFile]) -> None:
-        """Like `commit`, but only takes files from the list, and does not delete them."""
+        """Like `commit`, but only takes files from the table. Those that earlier versions list are not deleted."""
         self.commit(state, [], files)
 
-    def discard(self) -> None:
-        """Deletes the files of a rejected commit, which may have rows that the other writer has erased.
 
-        A repeated request can be rejected by its own first attempt, so the files that the table now lists stay.
-        """
-        return
-
-
+@dataclass(frozen=True)
 class TableSchema:
-    """What the loaded metadata of a table says about its columns. The defaults suit a Parquet directory."""
+    """What one version of a table says about its columns. The defaults suit a table whose metadata has none."""
 
     # None if the table does not exist.
     state: State | None = None
@@ -169,38 +169,8 @@ class TableSchema:
         return state.partitioning.time_level is not None
 
 
-class Table(TableSchema, ABC):
-    """A table, which may not exist yet."""
-
-    format: ClassVar[Format]
-    # Whether readers take the columns from the table's metadata, so that a new column needs no change of old files.
-    has_schema: ClassVar[bool] = True
-    # Whether readers take the files from the table's metadata. Otherwise they take whatever its folders have.
-    lists_files: ClassVar[bool] = True
-
-    # The location or the name, for messages.
-    name: str
-    # Says why the table may lack rows from before its offsets. The next commit clears it.
-    gap: str | None = None
-    # Two versions with the same id have each row at the same position of its folder. That is how a running scan finds
-    # the rows of a merged file. Iceberg and Delta need no order, because they keep such files.
-    order_id: str | None = None
-    # A directory for unfinished files on the file system of the table; None for the temporary directory.
-    scratch: Path | None = None
-    # Whether `overwriting` works.
-    can_overwrite = False
-
-    @abstractmethod
-    def refresh(self) -> None:
-        """Loads the newest version. Changes nothing."""
-
-    @abstractmethod
-    def recover(self) -> None:
-        """Completes the last commit, whose writer may have been killed."""
-
-    @abstractmethod
-    def files(self) -> list[DataFile]:
-        """Returns the files of the loaded version."""
+class Storage(ABC):
+    """Where the data files of a table are. Only the storage interprets its paths."""
 
     @abstractmethod
     def open(self, file: DataFile) -> IO[bytes]:
@@ -211,87 +181,19 @@ class Table(TableSchema, ABC):
         """Returns the file that `open` would open; None if it is not on this machine."""
 
     @abstractmethod
-    def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
-        """Begins a transaction that gives the table the columns of `state`.
+    def own_paths(self) -> set[str]:
+        """Returns the data files that exporters have added, also those that no version lists.
 
-        With `deletes_replaced`, its commit also deletes the files that the table has not listed for `KEPT_SECONDS`.
+        Empty if the table leaves no files behind, or if another program decides when they may be deleted.
         """
 
     @abstractmethod
-    def committed_ms(self) -> int | None:
-        """Returns the time of the loaded commit, if it is known."""
-
-    @abstractmethod
-    def error_text(self) -> str | None:
-        """Returns what `set_error_text` has stored."""
-
-    @abstractmethod
-    def set_error_text(self, text: str | None) -> None:
-        """Stores a text beside the loaded version, where readers of the rows ignore it. May raise `ConflictError`."""
-
-    def failure(self) -> Failure | None:
-        text = self.error_text()
-        return Failure.from_text(text) if text else None
-
-    def read_newest(self, read: Callable[[], _Result]) -> _Result:
-        """Runs `read`, and repeats it if another writer has replaced a file. That has loaded the newest version."""
-        for _ in range(CONFLICTS_MAX):
-            with suppress(ConflictError):
-                return read()
-        raise ConflictError
-
-    def change_newest(self, change: Callable[[], _Result]) -> _Result:
-        """Loads the newest version and runs `change`. Repeats both after a `ConflictError`."""
-        for _ in range(CONFLICTS_MAX):
-            self.refresh()
-            self.recover()
-            with suppress(ConflictError):
-                return change()
-        raise ConflictError
-
-    def hide(self, files: Sequence[DataFile]) -> None:
-        """Deletes files before `Transaction.remove`, if readers would still see them afterwards."""
-        return
-
-    def overwriting(self) -> AbstractContextManager[Table]:
-        """Yields a new table, which replaces this one unless the block raises."""
-        message = "`overwrite` only replaces a Parquet directory on a local disk"
-        raise MisuseError(message, hint="delete the table, or export to a new one", arguments={"overwrite": None})
-
-    def partition_values(self, file: DataFile, state: State) -> PartitionValues:
-        """Returns the values that the table stores outside a file of `state`."""
-        pairs = zip(state.folder_columns, file.folder, strict=True)
-        values = {name: value for name, value in pairs if value is not None}
-        if not values:
-            return PartitionValues(TableColumns(), {})
-        return PartitionValues(only(state.all_columns, values), values)
-
-    def why_not_replaceable(self, file: DataFile) -> str | None:
-        """Returns why a file from `entries` cannot be replaced without changing what other programs have written."""
-        return None
-
-    def stored_files(self) -> tuple[Store, list[str]] | None:
-        """Returns the store and the paths of all data files that exporters have added to it, also unlisted ones.
-
-        None if the table leaves no files behind, or if another program decides when they may be deleted.
-        """
-        return None
-
-    def path_in_store(self, file: DataFile) -> str:
-        """Returns the path that a file has in `stored_files`."""
-        return file.path
-
-    def delete_history(self) -> None:
-        """Deletes the files that only earlier versions list, whoever has written them. May raise `ConflictError`."""
-        return
+    def delete(self, paths: Iterable[str], *, keeping: Iterable[DataFile] = ()) -> None:
+        """Deletes the files at these paths, except for some."""
 
     @abstractmethod
     def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
         """Returns the files that may be missing, with few requests."""
-
-    def entries(self) -> list[DataFile]:
-        """Like `files`, but also works if the exporter cannot read their rows."""
-        return self.files()
 
     def missing(self, files: Sequence[DataFile]) -> list[DataFile]:
         """Returns the files that do not exist. A listing alone could overlook one that a writer is moving."""
@@ -303,25 +205,140 @@ class Table(TableSchema, ABC):
                 missing.append(file)
         return missing
 
+
+class Table(ABC):
+    """A table, which may not exist yet. It answers for the version that `refresh` has loaded."""
+
+    format: ClassVar[Format]
+    # Whether readers take the columns from the table's metadata, so that a new column needs no change of old files.
+    has_schema: ClassVar[bool] = True
+    # Whether readers take the files from the table's metadata. Otherwise they take whatever its folders have.
+    lists_files: ClassVar[bool] = True
+
+    # The location or the name, for messages.
+    name: str
+    schema: TableSchema
+    # Says why the table may lack rows from before its offsets. The next commit clears it.
+    gap: str | None = None
+    # Two versions with the same id have each row at the same position of its folder. That is how a running scan finds
+    # the rows of a merged file. Iceberg and Delta need no order, because they keep such files.
+    order_id: str | None = None
+    # A directory for unfinished files on the file system of the table; None for the temporary directory.
+    scratch: Path | None = None
+    # Whether `overwriting` works.
+    can_overwrite = False
+
+    @property
+    def state(self) -> State | None:
+        return self.schema.state
+
+    @property
+    @abstractmethod
+    def storage(self) -> Storage: ...
+
+    # Reading
+
+    @abstractmethod
+    def refresh(self) -> None:
+        """Loads the newest version. Changes nothing."""
+
+    @abstractmethod
+    def entries(self) -> list[DataFile]:
+        """Returns the files, also those whose rows the exporter cannot read."""
+
+    def files(self) -> list[DataFile]:
+        """Returns the files, for a caller that needs their rows."""
+        files = self.entries()
+        if unreadable := next((file for file in files if not file.is_readable), None):
+            raise StorageError(
+                f"cannot read the file `{unreadable.path}` of the table `{self.name}`: {unreadable.obstacle}",
+                hint="rewrite it with Iceberg's `rewrite_data_files`, or Delta's `REORG TABLE … APPLY (PURGE)`",
+            )
+        return files
+
+    def partition_values(self, file: DataFile, state: State) -> PartitionValues:
+        """Returns the values that the table stores outside a file of `state`."""
+        pairs = zip(state.folder_columns, file.folder, strict=True)
+        values = {name: value for name, value in pairs if value is not None}
+        if not values:
+            return PartitionValues(TableColumns(), {})
+        return PartitionValues(only(state.all_columns, values), values)
+
+    @abstractmethod
+    def committed_ms(self) -> int | None:
+        """Returns the time of the last commit, if it is known."""
+
+    @abstractmethod
+    def error_text(self) -> str | None:
+        """Returns what `set_error_text` has stored."""
+
+    def failure(self) -> Failure | None:
+        text = self.error_text()
+        return Failure.from_text(text) if text else None
+
+    # Changing
+
+    @abstractmethod
+    def recover(self) -> None:
+        """Completes the last commit, whose writer may have been killed."""
+
+    @abstractmethod
+    def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
+        """Begins a transaction that gives the table the columns of `state`.
+
+        With `deletes_replaced`, its commit also deletes the files that the table has not listed for `KEPT_SECONDS`.
+        """
+
+    @abstractmethod
+    def set_error_text(self, text: str | None) -> None:
+        """Stores a text where readers of the rows ignore it. May raise `ConflictError`."""
+
+    def why_not_replaceable(self, file: DataFile) -> str | None:
+        """Returns why a file cannot be replaced without changing what other programs have written."""
+        return file.obstacle
+
     def check_no_gap(self) -> None:
         """Raises an error if the table has a gap. A commit would clear it, although the user has not accepted it."""
         if self.gap:
             hint = 'an export with `on_data_loss="truncated"` accepts this'
             raise OffsetError(self.gap, hint=hint, arguments={"on_data_loss": "truncated"})
 
-    def check_rows(self, found: int, committed: int) -> None:
-        """Sets `gap` if the number of rows has changed. Without a history, that is the only sign of a rollback."""
-        if found != committed:
-            self.gap = (
-                f"the table `{self.name}` has {found} rows instead of {committed}, and its history has expired, so it "
-                "may have been rolled back to unknown offsets"
-            )
+    def delete_history(self) -> None:
+        """Deletes the files that only earlier versions list, whoever has written them. May raise `ConflictError`."""
+        return
 
-    def foreign_rows_error(self) -> MisuseError:
-        return MisuseError(
-            f"the table `{self.name}` has rows, but lacks the property `{STATE_PROPERTY}` of an export",
-            hint="export to a new or empty table",
-        )
+    def overwriting(self) -> AbstractContextManager[Table]:
+        """Yields a new table, which replaces this one unless the block raises."""
+        message = "`overwrite` only replaces a Parquet directory on a local disk"
+        raise MisuseError(message, hint="delete the table, or export to a new one", arguments={"overwrite": None})
 
-    def unsupported(self, reason: str) -> MisuseError:
-        return MisuseError(f"cannot use the table `{self.name}`: {reason}", hint="export to a new table")
+    def read_newest(self, read: Callable[[], _Result]) -> _Result:
+        return until_no_conflict(read)
+
+    def change_newest(self, change: Callable[[], _Result]) -> _Result:
+        return change_newest(self, change)
+
+    def stored_files(self) -> tuple[Any, set[str]] | None:
+        paths = self.storage.own_paths()
+        return (self.storage._store, paths) if paths else None  # type: ignore[attr-defined]
+
+    def path_in_store(self, file: DataFile) -> str:
+        return self.storage._in_store(file.path)  # type: ignore[attr-defined, no-any-return]
+
+
+def until_no_conflict(attempt: Callable[[], _Result]) -> _Result:
+    """Repeats `attempt` after a `ConflictError`. A reader that raises one has already loaded the newest version."""
+    for _ in range(CONFLICTS_MAX):
+        with suppress(ConflictError):
+            return attempt()
+    raise ConflictError
+
+
+def change_newest(table: Table, change: Callable[[], _Result]) -> _Result:
+    """Loads the newest version and runs `change`. Repeats both after a `ConflictError`."""
+    for _ in range(CONFLICTS_MAX):
+        table.refresh()
+        table.recover()
+        with suppress(ConflictError):
+            return change()
+    raise ConflictError

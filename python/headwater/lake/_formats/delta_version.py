@@ -1,0 +1,207 @@
+"""Loads a version of a Delta table, with the state of its export.
+
+The offsets and last records are `txn` actions, which survive checkpoints and `OPTIMIZE`. The rest of the state is a
+table property. It rarely changes, which matters because such a change aborts the transactions of all other writers.
+`RESTORE` resets the property but not the `txn` actions, so the offsets then come from the restored version.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from contextlib import nullcontext, suppress
+from dataclasses import dataclass, field, replace
+from itertools import count
+from typing import Any
+from urllib.parse import unquote
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from headwater.errors import MisuseError
+from headwater.lake._formats.delta_actions import (
+    Action,
+    unpacked_record,
+)
+from headwater.lake._formats.delta_log import DeltaLog, commit_info
+from headwater.lake._formats.errors import foreign_rows_error, gap_from_rows, unsupported_error
+from headwater.lake._state.state import State
+from headwater.lake._tables.table import (
+    STATE_PROPERTY,
+)
+
+ENGINE = "headwater/"
+PARQUET = {"provider": "parquet", "options": {}}
+# A `txn` whose version is the number of rows after the last export.
+ROWS_APPLICATION = "headwater:rows"
+
+
+def application(state: State, partition: int) -> str:
+    """Returns the id of the `txn` with the offset of a partition."""
+    return f"headwater:{state.topic}:{state.position.topic_id}:{partition}"
+
+
+@dataclass(frozen=True)
+class Version:
+    """The default is that of a missing table."""
+
+    number: int = -1
+    metadata: Action = field(default_factory=dict)
+    protocol: Action = field(default_factory=dict)
+    # Its entry in the log. It differs if the table was deleted and created again.
+    entry: bytes | None = None
+    state: State | None = None
+    rows: int = 0
+    # See `Table.gap`.
+    gap: str | None = None
+
+    @property
+    def partition_columns(self) -> list[str]:
+        return list(self.metadata.get("partitionColumns", ()))
+
+    @property
+    def properties(self) -> Mapping[str, str]:
+        return dict(self.metadata.get("configuration", {}))
+
+
+class VersionReader:
+    def __init__(self, history: DeltaLog) -> None:
+        self._log = history
+        # The number of rows in the files without statistics, by their path.
+        self._counted_rows: dict[str, int] = {}
+
+    def newest(self, known: Version) -> Version:
+        """Returns `known` itself after two small reads, if it is still the newest."""
+        history = self._log
+        is_same = known.state and known.entry and history.entry(known.number) == known.entry
+        if is_same and not history.entry(known.number + 1):
+            return known
+        if not history.names():
+            return Version()
+        if found := self._without_columns():
+            return found
+        with history.opened(None) as table:
+            version = Version(table.version(), _metadata(table), _protocol(table), history.entry(table.version()))
+            return self._with_state(version, table)
+
+    def _without_columns(self) -> Version | None:
+        """Loads a table that was created without columns, which deltalake cannot open. None if it is not one."""
+        found: Action = {}
+        for number in count():
+            actions = self._log.actions(number)
+            if actions is None:
+                break
+            for action in actions:
+                found |= {name: action[name] for name in ("protocol", "metaData") if name in action}
+            if "metaData" not in found or json.loads(found["metaData"]["schemaString"])["fields"]:
+                return None
+        return Version(number - 1, found["metaData"], found["protocol"]) if found else None
+
+    def _with_state(self, version: Version, table: Any) -> Version:
+        name = self._log.name
+        added = pa.table(table.get_add_actions())
+        has_vectors = "deletionVectors" in version.protocol.get("writerFeatures", ())
+        if has_vectors and "deletion_vector" not in added.column_names:
+            raise MisuseError(f"the table `{name}` has deletion vectors", hint="install deltalake 1.7 or later")
+        if table.transaction_version(ROWS_APPLICATION) is None and STATE_PROPERTY not in version.properties:
+            if len(added):
+                raise foreign_rows_error(name)
+            return version
+        state = self._stored_state(version)
+        rows = sum(self.row_counts(added))
+        number, is_certain = self._version_with_offsets(version.number)
+        with nullcontext(table) if number == version.number else self._log.opened(number) as exported:
+            gap = None if is_certain else gap_from_rows(name, rows, exported.transaction_version(ROWS_APPLICATION))
+            return replace(version, state=self._with_position(state, exported), rows=rows, gap=gap)
+
+    def _stored_state(self, version: Version) -> State:
+        """Returns the newest stored state. Also searches the log, because some tools remove unknown properties."""
+        stored = version.properties.get(STATE_PROPERTY)
+        number = version.number - 1
+        while stored is None and (actions := self._log.actions(number)):
+            metadata = next((action["metaData"] for action in actions if "metaData" in action), None)
+            if metadata is not None:
+                stored = metadata["configuration"].get(STATE_PROPERTY)
+            number -= 1
+        if stored is None:
+            raise foreign_rows_error(self._log.name)
+        return State.from_text(stored)
+
+    def _with_position(self, state: State, table: Any) -> State:
+        offsets = {partition: table.transaction_version(application(state, partition)) for partition in state.offsets}
+        if None in offsets.values():
+            raise unsupported_error(self._log.name, "its offsets have been removed")
+        records = {}
+        for partition, offset in offsets.items():
+            prefix = application(state, partition)
+            if packed := table.transaction_version(f"{prefix}:record"):
+                records[partition] = unpacked_record(offset, packed, table.transaction_version(f"{prefix}:trace"))
+        return replace(state, position=replace(state.position, offsets=offsets, last_records=records))
+
+    def row_counts(self, added: pa.Table) -> list[int]:
+        """Returns the number of rows in each file. Other programs need not write it into the log."""
+        pairs = list(zip(added["path"].to_pylist(), added["num_records"].to_pylist(), strict=True))
+        known = self._counted_rows
+        self._counted_rows = {path: known.get(path) or self._count(path) for path, rows in pairs if rows is None}
+        return [self._counted_rows.get(path, rows) for path, rows in pairs]
+
+    def _count(self, path: str) -> int:
+        with suppress(FileNotFoundError, pa.ArrowInvalid), self._log.store.open(unquote(path)) as file:
+            return int(pq.read_metadata(file).num_rows)
+        # A missing or damaged file must not count as empty, so that the reader of its rows reports it.
+        return 1
+
+    def _version_with_offsets(self, newest: int) -> tuple[int, bool]:
+        """Returns the version whose offsets match the rows, and whether the log reaches back to its export.
+
+        Each program describes the target of a `RESTORE` in its own way, and perhaps as a local time. So this undoes
+        entries until the files are those after the `RESTORE` again.
+        """
+        found = newest
+        differing: set[tuple[str, str | None]] = set()
+        for version in range(newest, -1, -1):
+            actions = self._log.actions(version)
+            if actions is None:
+                return newest, False
+            info = commit_info(actions)
+            if differing or info.get("operation") == "RESTORE":
+                differing ^= _changed_files(actions)
+                found = version - 1
+            elif str(info.get("engineInfo")).startswith(ENGINE):
+                return found, True
+        return newest, False
+
+
+def _metadata(table: Any) -> Action:
+    metadata = table.metadata()
+    return {
+        "id": metadata.id,
+        "name": metadata.name,
+        "description": metadata.description,
+        "createdTime": metadata.created_time,
+        "format": PARQUET,
+        "schemaString": table.schema().to_json(),
+        "partitionColumns": metadata.partition_columns,
+        "configuration": metadata.configuration,
+    }
+
+
+def _protocol(table: Any) -> Action:
+    protocol = table.protocol()
+    parts = {
+        "minReaderVersion": protocol.min_reader_version,
+        "minWriterVersion": protocol.min_writer_version,
+        "readerFeatures": protocol.reader_features,
+        "writerFeatures": protocol.writer_features,
+    }
+    return {name: value for name, value in parts.items() if value is not None}
+
+
+def _changed_files(actions: list[Action]) -> set[tuple[str, str | None]]:
+    """Returns the path and the deletion vector of each file that an entry adds or removes."""
+    files = set()
+    for action in actions:
+        if file := action.get("add") or action.get("remove"):
+            vector = file.get("deletionVector") or {}
+            files.add((unquote(file["path"]), vector.get("pathOrInlineDv")))
+    return files

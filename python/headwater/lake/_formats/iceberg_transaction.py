@@ -1,0 +1,182 @@
+"""One commit of rows to an Iceberg table.
+
+Streams read `append` snapshots and skip `replace` snapshots. So a commit with both rewritten files and new rows has two
+snapshots, and the first one still has the old offsets. If a column gets another type, that is an `overwrite` snapshot,
+which stops streams: the column has a new id, so they would read null.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import chain
+from typing import Any, NamedTuple
+
+import pyarrow as pa
+from pyiceberg import manifest, transforms
+from pyiceberg.table import Table as PyIcebergTable
+from pyiceberg.table import update
+from pyiceberg.table.metadata import TableMetadata
+from pyiceberg.table.snapshots import Operation
+
+from headwater._headwater import TableColumns
+from headwater.errors import StorageError
+from headwater.lake._formats.errors import unsupported_error
+from headwater.lake._formats.iceberg import IcebergTable
+from headwater.lake._formats.iceberg_columns import (
+    column_changes,
+    column_errors,
+    partition_changes,
+    partition_fields,
+    with_ids,
+)
+from headwater.lake._formats.iceberg_manifests import SnapshotWriter, manifest_entry
+from headwater.lake._formats.iceberg_snapshots import (
+    POSITION_PROPERTY,
+    count_rows,
+    delete_unused_files,
+    expired_snapshots,
+)
+from headwater.lake._formats.iceberg_updates import Updates, snapshot_removal
+from headwater.lake._formats.partitioner import SharedPartitioner
+from headwater.lake._messages import warn
+from headwater.lake._state.document import to_text
+from headwater.lake._state.state import State
+from headwater.lake._stores.file_names import new_data_path
+from headwater.lake._tables.table import (
+    KEPT_SECONDS,
+    STATE_PROPERTY,
+    DataFile,
+    NewFile,
+    Transaction,
+    replaced_files,
+)
+
+# The newest format that pyiceberg writes.
+FORMAT_VERSION_MAX = 2
+
+
+class _Step(NamedTuple):
+    """One snapshot. Its rows end at the offsets of `state`."""
+
+    operation: Operation
+    state: State
+    added: Sequence[NewFile]
+    removed: Sequence[DataFile]
+
+
+class IcebergTransaction(Transaction):
+    """Collects changes of the columns and new snapshots, and commits them once."""
+
+    def __init__(self, table: IcebergTable, state: State, *, deletes_replaced: bool) -> None:
+        assert table.loaded is not None
+        self.uploads: list[str] = []
+        self._table = table
+        self._loaded = loaded = table.loaded
+        self._deletes_replaced = deletes_replaced
+        _check_writable(table.name, loaded)
+        self._layout = layout = table.schema.layout(state)
+        # A retyped column gets a new id. Readers then fail if an earlier partitioning has the old one as its source.
+        earlier = chain.from_iterable(partition_fields(spec, loaded.schema()) for spec in loaded.specs().values())
+        table.schema.check_not_retyped(layout, [each.source for each in earlier if each.source])
+        with column_errors():
+            columns = column_changes(loaded.metadata, layout)
+            partitions = partition_changes(self._with_metadata(columns.applied_to(loaded.metadata)), layout)
+            self._definition = columns + partitions
+            self._metadata = self._definition.applied_to(loaded.metadata)
+        schema = self._metadata.schema()
+        self.partitioner = SharedPartitioner(table.schema, state, partition_fields(self._metadata.spec(), schema))
+        # From a struct instead of a list, pyarrow 18 would drop the ids inside maps.
+        self.columns = TableColumns(pa.schema(list(with_ids(pa.struct(layout.columns), schema.as_struct()))))
+        self.file_columns = self.columns
+
+    def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
+        before = self._table.state
+        rewritten = [file for file in files if file.replaces]
+        added = [file for file in files if not file.replaces]
+        steps = []
+        if rewritten:
+            assert before is not None
+            operation = Operation.OVERWRITE if self._layout.retyped else Operation.REPLACE
+            steps.append(_Step(operation, before, [file for file in rewritten if file.rows], replaced_files(files)))
+        if added or not rewritten or before is None or before.position != state.position:
+            steps.append(_Step(Operation.OVERWRITE if removed else Operation.APPEND, state, added, removed))
+        self._commit(state, steps)
+
+    def remove(self, state: State, files: Sequence[DataFile]) -> None:
+        self._commit(state, [_Step(Operation.DELETE, state, [], files)])
+
+    def _commit(self, state: State, steps: Sequence[_Step]) -> None:
+        table = self._table
+        before = self._loaded.metadata
+        table.claim()
+        # This renews the credentials if they are old.
+        table.io()
+        denied = "ask for the right to write to its location"
+        with table.unless_changed(), table.errors("write the files of", denied):
+            snapshots = self._write_snapshots(steps)
+        properties = Updates((update.SetPropertiesUpdate(updates={STATE_PROPERTY: state.to_text()}),))
+        table.commit(self._loaded, self._definition + snapshots + properties)
+        may_delete = table.deletable(deletes_replaced=self._deletes_replaced)
+        if may_delete and self._loaded.properties.get("gc.enabled", "true").lower() != "false":
+            self._clean_up(before, may_delete)
+
+    def _write_snapshots(self, steps: Sequence[_Step]) -> Updates:
+        table = self._table
+        has_new_ids = bool(self._layout.retyped and table.state and table.state.reading.has_had_rows)
+        retypings = table.retypings + 1 if has_new_ids else table.retypings
+        rows = count_rows(self._loaded)
+        head = self._loaded.current_snapshot()
+        changes: list[Any] = []
+        for sequence_number, (operation, state, added, removed) in enumerate(
+            steps, self._metadata.next_sequence_number()
+        ):
+            entries = [self._uploaded(file, state) for file in added]
+            rows += sum(file.rows for file in added) - sum(file.rows for file in removed)
+            position = state.position.to_json() | {"retypings": retypings, "rows": rows}
+            writer = SnapshotWriter(self._with_metadata(self._metadata), head, sequence_number)
+            paths = {file.path for file in removed}
+            head = writer.write(operation, entries, paths, {POSITION_PROPERTY: to_text(position)})
+            reference = {"ref-name": "main", "type": "branch", "snapshot-id": head.snapshot_id}
+            changes += [
+                update.AddSnapshotUpdate(snapshot=head),
+                update.SetSnapshotRefUpdate.model_validate(reference),
+                update.SetPropertiesUpdate(
+                    updates={POSITION_PROPERTY: to_text(position | {"snapshot_id": head.snapshot_id})}
+                ),
+            ]
+        return Updates(tuple(changes))
+
+    def _uploaded(self, file: NewFile, state: State) -> manifest.DataFile:
+        """Stores a file, and returns its entry."""
+        path = new_data_path(str(self._metadata.table_uuid), f"data/{state.folder_path(file.folder)}")
+        # The upload may take the local file away.
+        entry = manifest_entry(file, self._table.data_location(path), self._layout.columns, self._metadata)
+        self._table.upload(file.local, entry.file_path)
+        self.uploads.append(entry.file_path)
+        return entry
+
+    def _with_metadata(self, metadata: TableMetadata) -> PyIcebergTable:
+        """Returns the table as it will be, with credentials that are not too old. It is never committed to."""
+        loaded = self._loaded
+        return PyIcebergTable(loaded.name(), metadata, loaded.metadata_location, self._table.io(), loaded.catalog)
+
+    def _clean_up(self, before: TableMetadata, may_delete: Callable[[str], bool]) -> None:
+        """Removes old snapshots and their files. The commit is complete without this."""
+        try:
+            if self._deletes_replaced and (expired := expired_snapshots(self._loaded.metadata, KEPT_SECONDS)):
+                self._table.commit(self._loaded, snapshot_removal(expired))
+            with self._table.errors("delete files of"):
+                delete_unused_files(self._loaded, before, may_delete)
+        except StorageError as error:
+            if not error.retriable:
+                hint = (
+                    "expire its snapshots with another program; the table property `gc.enabled=false` ends this warning"
+                )
+                warn(f"replaced files stay in the table's location: {error.message}", hint=hint)
+
+
+def _check_writable(name: str, table: PyIcebergTable) -> None:
+    if table.format_version > FORMAT_VERSION_MAX:
+        raise unsupported_error(name, f"pyiceberg cannot write version {table.format_version} of the format")
+    if unknown := [each for each in table.spec().fields if isinstance(each.transform, transforms.UnknownTransform)]:
+        raise unsupported_error(name, f"pyiceberg cannot compute its partition field `{unknown[0].name}`")
