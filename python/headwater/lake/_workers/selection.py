@@ -1,4 +1,4 @@
-"""The topics of an export."""
+"""The names and patterns that select the topics of an export."""
 
 from __future__ import annotations
 

@@ -1,19 +1,25 @@
-"""One topic of an export: when it is due, and the thread that brings its table up to date."""
+"""One topic of an export: when it is due, and what follows from the outcome of its rounds.
+
+healthy ──► a round fails ──► `Setback`, temporary ──► too many retries ──► `Setback`, lasting
+   ▲                                  │                                            │
+   └──────────────────────────────────┴────────── a round catches up ◄─────────────┘
+"""
 
 from __future__ import annotations
 
 import math
 import time
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from typing import NamedTuple, assert_never
 
 from headwater._clients.types import Offsets
-from headwater._runtime.waits import interruptible
-from headwater._runtime.worker import Goal, Worker, backoff_seconds, is_temporary
+from headwater._runtime.worker import Goal, backoff_seconds, is_temporary
 from headwater.errors import OffsetError
 from headwater.lake._commits.transfer import Transfer
-from headwater.lake._messages import log, name_topic_in_messages
+from headwater.lake._messages import log
 from headwater.lake._progress import Progress
+from headwater.lake._workers.round import CaughtUp, Failed, Round, Unfinished
 from headwater.lake._workers.selection import is_missing_topic
 
 # How often a table without new records is loaded, so that its `retention` applies.
@@ -22,105 +28,98 @@ MAINTENANCE_SECONDS = 3600.0
 FAILED_RETRY_SECONDS = 60.0
 
 
-class Round(Worker):
-    """Commits the records that a topic has now, and ends. The `Topic` decides about retries.
+@dataclass(frozen=True)
+class Setback:
+    """Why the last attempt has failed."""
 
-    A first round only claims the table, so that every topic is held soon, however long the others take to export.
-    """
+    error: BaseException
+    # Whether waiting is unlikely to fix it.
+    is_lasting: bool
+    retry_at: float
+    # The number of failed attempts since the run had made this many commits.
+    failures: int
+    commits: int
 
-    def __init__(self, topic: Topic, on_end: Callable[[], object]) -> None:
-        super().__init__(topic.name, log, retries=0)
-        self.is_watched = True
-        self.goals = list(topic.goals)
-        self.ends = topic.ends
-        self.is_complete = False
-        self.is_over = False
-        # After a lasting error, the offsets that remain to be exported.
-        self.unread: Offsets | None = None
-        self._topic = topic
-        self._on_end = on_end
 
-    def attempt(self) -> None:
-        if not self._topic.is_alone:
-            name_topic_in_messages(self.name)
-        if group := self._topic.unclaimed_group:
-            self._topic.transfer.claim(group)
-        else:
-            self._topic.transfer.catch_up(is_following=self.is_following)
-            self.is_complete = True
-        self.stop()
+class _Running(NamedTuple):
+    """A round, with the goals and the ends that it reaches if it catches up."""
 
-    def close(self) -> None:
-        try:
-            if self.error and not (self._topic.is_alone or is_temporary(self.error)):
-                with interruptible():
-                    self.unread = self._topic.transfer.unread_offsets()
-        finally:
-            self.is_over = True
-            self._on_end()
+    round: Round
+    goals: frozenset[Goal]
+    ends: Offsets | None
 
 
 class Topic:
     """Only the thread of the `ExportWorker` changes it.
 
     Attributes:
-        is_alone: whether the user has named its table. If it fails, the run ends.
         topic_id: its id, once that is known.
-        ends: its ends at the last lookup; None if they are unknown.
         goals: the requests to catch up that still wait for it.
-        error: why its last attempt has failed.
-        has_failed: whether waiting is unlikely to fix `error`.
     """
 
-    def __init__(self, name: str, transfer: Transfer, retries: int | None, default_group: str | None) -> None:
-        self.name = name
-        self.is_alone = not transfer.settings.is_one_of_many
+    def __init__(self, transfer: Transfer, retries: int | None, default_group: str | None) -> None:
+        self.name = transfer.topic
         self.transfer = transfer
         self.topic_id: str | None = None
-        self.ends: Offsets | None = None
         self.goals: set[Goal] = set()
-        self.round: Round | None = None
         self.began_at = -math.inf
-        self.error: BaseException | None = None
-        self.has_failed = False
+        # Whether the user has named its table. If it fails, the run ends.
+        self._is_alone = not transfer.settings.is_one_of_many
         self._retries = retries
         self._default_group = default_group
-        self._lookup_error: Exception | None = None
-        # What `ends` was before the last complete round.
+        self._running: _Running | None = None
+        self._setback: Setback | None = None
+        # The result of the last lookup, and what it was before the last round that has caught up.
+        self._found: Offsets | Exception | None = None
         self._exported_ends: Offsets | None = None
+        # As in `Failed`.
         self._unread: Offsets | None = None
-        self._failures = 0
-        self._commits_at_failure = 0
-        self._retry_at = -math.inf
+
+    @property
+    def round(self) -> Round | None:
+        running = self._running
+        return running.round if running else None
+
+    @property
+    def lasting_error(self) -> BaseException | None:
+        setback = self._setback
+        return setback.error if setback and setback.is_lasting else None
 
     @property
     def unclaimed_group(self) -> str | None:
         """The default group, while the table has yet to take its hold on the retention."""
         return self._default_group if self.transfer.settings.write.hold_retention and not self.transfer.hold else None
 
+    @property
+    def _ends(self) -> Offsets | None:
+        found = self._found
+        return found if isinstance(found, Offsets) else None
+
     def note_ends(self, found: Offsets | Exception) -> None:
         """Takes the result of a lookup."""
-        if isinstance(found, Exception):
-            self.ends = None
-            self._lookup_error = found
-            return
-        if self.error and self._lookup_error:
-            self._retry_at = -math.inf
-        self.topic_id = found.topic_id
-        self.ends = found
-        self._lookup_error = None
+        if isinstance(found, Offsets):
+            self.topic_id = found.topic_id
+            if isinstance(self._found, Exception):
+                self._retry_now()
+        self._found = found
 
     def add_goals(self, goals: list[Goal]) -> None:
         self.goals.update(goals)
-        self._retry_at = -math.inf
+        self._retry_now()
+
+    def _retry_now(self) -> None:
+        if self._setback:
+            self._setback = replace(self._setback, retry_at=-math.inf)
 
     def due_at(self, *, is_following: bool, commit_seconds: float) -> float:
         """Returns when the next round should begin."""
-        if self.round or not (self.goals or is_following):
+        if self._running or not (self.goals or is_following):
             return math.inf
-        if self.goals or self.error or self.transfer.progress.lag is None:
-            return self._retry_at
-        if self.ends is not None and self.ends == self._exported_ends:
+        if self._setback:
+            return self._setback.retry_at
+        if self.goals or self.transfer.progress.lag is None:
+            return -math.inf
+        if self._ends is not None and self._ends == self._exported_ends:
             return self.began_at + MAINTENANCE_SECONDS if self.transfer.settings.retention_seconds else math.inf
         if (self._lag() or 0) >= self.transfer.records_max:
             return self.began_at
@@ -128,59 +127,66 @@ class Topic:
 
     def begin_round(self, *, is_following: bool, on_end: Callable[[], object]) -> None:
         self.began_at = time.monotonic()
-        if self._lookup_error and not self.is_alone:
+        if isinstance(self._found, Exception) and not self._is_alone:
             # A round would wait for the same answer, and keep its thread from the other topics.
-            self._fail(self._lookup_error)
+            self._fail(self._found)
             return
-        self.round = Round(self, on_end)
-        self.round.is_following = is_following
-        self.round.start()
+        round = Round(self.transfer, self.unclaimed_group, on_end)
+        round.is_following = is_following
+        self._running = _Running(round, frozenset(self.goals), self._ends)
+        round.start()
 
-    def end_round(self) -> None:
-        """Takes the result of a round that is over."""
-        ended = self.round
-        assert ended is not None
-        self.round = None
-        self._unread = ended.unread
-        if ended.error:
-            self._fail(ended.error)
-        elif ended.is_complete:
-            if self.error:
-                log.info("%s: running again", self.name)
-            self.error = None
-            self.has_failed = False
-            self.goals.difference_update(ended.goals)
-            self._exported_ends = ended.ends
-            self._failures = 0
+    def try_end_round(self) -> bool:
+        """Takes the outcome of its round, and returns whether that is over."""
+        assert self._running is not None
+        round, goals, ends = self._running
+        outcome = round.outcome
+        if outcome is None:
+            return False
+        self._running = None
+        self._unread = None
+        match outcome:
+            case CaughtUp():
+                if self._setback:
+                    log.info("%s: running again", self.name)
+                self._setback = None
+                self._exported_ends = ends
+                self.goals -= goals
+            case Failed():
+                self._unread = outcome.unread
+                self._fail(outcome.error)
+            case Unfinished():
+                pass
+            case _:
+                assert_never(outcome)
+        return True
 
     def _fail(self, error: BaseException) -> None:
-        done = self.transfer.progress
-        if done.commits > self._commits_at_failure:
-            self._commits_at_failure = done.commits
-            self._failures = 0
-        has_failed = not self._is_temporary(error) or (self._retries is not None and self._failures >= self._retries)
-        pause = FAILED_RETRY_SECONDS if has_failed else backoff_seconds(self._failures)
-        if has_failed:
+        last = self._setback
+        commits = self.transfer.progress.commits
+        failures = last.failures if last and last.commits == commits else 0
+        is_lasting = not self._is_temporary(error) or (self._retries is not None and failures >= self._retries)
+        pause = FAILED_RETRY_SECONDS if is_lasting else backoff_seconds(failures)
+        if is_lasting:
             self.goals.clear()
-            if not (self.is_alone or (self.has_failed and str(error) == str(self.error))):
+            if not (self._is_alone or (last and last.is_lasting and str(error) == str(last.error))):
                 log.error("%s: failed: %s", self.name, error)
-        elif self.is_alone or not self.error:
+        elif self._is_alone or not last:
             log.warning("%s: retrying in %.1f s: %s", self.name, pause, error)
-        # The frames of the error would keep the rows of the failed commit in memory.
-        self.error = error if has_failed and self.is_alone else error.with_traceback(None)
-        self.has_failed = has_failed
-        self._failures += 1
-        self._retry_at = time.monotonic() + pause
+        if not (is_lasting and self._is_alone):
+            # The frames of the error would keep the rows of the failed commit in memory.
+            error = error.with_traceback(None)
+        self._setback = Setback(error, is_lasting, time.monotonic() + pause, failures + 1, commits)
 
     def _is_temporary(self, error: BaseException) -> bool:
-        if self.is_alone and self.transfer.progress.lag is None:
+        if self._is_alone and self.transfer.progress.lag is None:
             # Until the cluster has answered once, the address or the topic is probably wrong.
             return isinstance(error, OffsetError) and error.retriable
-        return is_temporary(error) and (self.is_alone or not is_missing_topic(error))
+        return is_temporary(error) and (self._is_alone or not is_missing_topic(error))
 
     def _lag(self) -> int | None:
         done = self.transfer.progress
-        ends = self.ends
+        ends = self._ends
         unread = self._unread or done.end_offsets
         # A round knows its own lag, and only a round knows where `end` is.
         if ends is None or not unread or self.round or (done.lag is not None and self.transfer.settings.read.end):
@@ -190,15 +196,16 @@ class Topic:
 
     def progress(self) -> Progress:
         """Other threads also call this."""
-        running = self.round
-        if self.error:
-            state = "failed" if self.has_failed else "retrying"
+        round = self.round
+        setback = self._setback
+        if setback:
+            state = "failed" if setback.is_lasting else "retrying"
         else:
             state = "starting" if self.transfer.progress.lag is None else "running"
         return replace(
             self.transfer.progress,
             lag=self._lag(),
             state=state,
-            blocked_by=running.waits.describe() if running else None,
-            error=str(self.error) if self.error else None,
+            blocked_by=round.waits.describe() if round else None,
+            error=str(setback.error) if setback else None,
         )
