@@ -28,7 +28,7 @@ from headwater.lake._state.state import Flaw, State
 from headwater.lake._stores.store import storage_errors
 from headwater.lake._tables.data_files import Commit, Encoding, committing
 from headwater.lake._tables.stored_rows import Readers
-from headwater.lake._tables.table import DataFile, Table
+from headwater.lake._tables.table import DataFile, Table, change_newest, until_no_conflict
 
 if TYPE_CHECKING:
     from headwater.lake._commits.matching import Matcher
@@ -87,7 +87,7 @@ def erase(
             opened, _ = open_existing(table, catalog, storage_options)
             eraser = _Eraser(opened, filter)
             if dry_run:
-                found = opened.read_newest(eraser.find).rows
+                found = until_no_conflict(eraser.find).rows
             else:
                 prune(opened)
                 found = _erase_and_purge(opened, eraser) if purge else eraser.erase()
@@ -100,12 +100,11 @@ def erase(
 
 def _erase_and_purge(table: Table, eraser: _Eraser) -> dict[DataFile, int]:
     # A file that no version lists is left from a crash, or belongs to a commit that must fail after ours.
-    stored = table.stored_files()
+    stored = table.storage.own_paths()
     found = eraser.erase(always=True)
-    table.change_newest(table.delete_history)
+    change_newest(table, table.delete_history)
     if stored:
-        store, paths = stored
-        store.delete_all({*paths} - set(map(table.path_in_store, table.entries())))
+        table.storage.delete(stored, keeping=table.entries())
     return found
 
 
@@ -187,10 +186,10 @@ class _Eraser:
 
     def erase(self, *, always: bool = False) -> dict[DataFile, int]:
         """Deletes the matching rows. With `always`, it commits even if there are none."""
-        found = self._table.change_newest(lambda: self._commit(always=always))
+        found = change_newest(self._table, lambda: self._commit(always=always))
         if self._has_emptied_folder(found):
             # A version names the files that it has removed, and the name of a folder is a value of its rows.
-            self._table.change_newest(self._commit_nothing)
+            change_newest(self._table, self._commit_nothing)
         return found
 
     def _commit_nothing(self) -> None:

@@ -312,19 +312,6 @@ class Table(ABC):
         message = "`overwrite` only replaces a Parquet directory on a local disk"
         raise MisuseError(message, hint="delete the table, or export to a new one", arguments={"overwrite": None})
 
-    def read_newest(self, read: Callable[[], _Result]) -> _Result:
-        return until_no_conflict(read)
-
-    def change_newest(self, change: Callable[[], _Result]) -> _Result:
-        return change_newest(self, change)
-
-    def stored_files(self) -> tuple[Any, set[str]] | None:
-        paths = self.storage.own_paths()
-        return (self.storage._store, paths) if paths else None  # type: ignore[attr-defined]
-
-    def path_in_store(self, file: DataFile) -> str:
-        return self.storage._in_store(file.path)  # type: ignore[attr-defined, no-any-return]
-
 
 def until_no_conflict(attempt: Callable[[], _Result]) -> _Result:
     """Repeats `attempt` after a `ConflictError`. A reader that raises one has already loaded the newest version."""
