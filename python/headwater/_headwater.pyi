@@ -563,6 +563,7 @@ class Producer:
             FileNotFoundError: no file matches.
         """
     def _record_bytes_max(self) -> int: ...
+    def _step_aside(self, topic: str) -> None: ...
     def poll(self, timeout: Duration | None = 0.0) -> int:
         """Runs pending delivery callbacks, waiting up to `timeout` for the first; returns how many ran."""
     def flush(self, timeout: Duration | None = None) -> None:
@@ -916,20 +917,28 @@ class Consumer:
             CorruptRecordError: a value does not match and `bad_rows` is "fail", or it is a tombstone and `columns`
                 lacks `__tombstone`; the next poll returns the same records.
         """
-    def until_idle(self, timeout: Duration = 1) -> Iterator[Record]:
-        """Iterates over the records, and ends when all are read and no new one has arrived for `timeout`.
+    def until_end(self) -> Iterator[Record]:
+        """Iterates over the records that exist when the loop starts, and then ends.
 
         >>> with headwater.Consumer(broker, "orders") as consumer:
-        ...     [record.offset for record in consumer.until_idle()]
+        ...     [record.offset for record in consumer.until_end()]
         [0, 1, 2]
 
-        The time for connecting and for joining the group does not count. Only the partitions of this consumer matter,
-        except for paused ones. A later loop continues with the next record. Warns if the loop ends at an open
+        They include those that this process has produced but not flushed. Only the partitions of this consumer
+        matter, except for paused ones. A later loop continues with the next record. Warns if the loop ends at an open
         transaction.
 
         Raises:
-            BrokerError: a topic still does not exist after `timeout`.
+            BrokerError: a topic does not exist.
             ConnectionFailedError, TimedOutError: the cluster has not answered for `default_api_timeout_ms` (60 s).
+        """
+    @staticmethod
+    def _loop_ends() -> object: ...
+    def _next_before_end(self, ends: object) -> Record | None: ...
+    def until_idle(self, timeout: Duration = 1) -> Iterator[Record]:
+        """Like `until_end`, but also returns new records, and ends when none has arrived for `timeout`.
+
+        The time for connecting and for joining the group does not count. A missing topic is an error after `timeout`.
         """
     def _next_unless_idle(self, timeout: Duration) -> Record | None: ...
     def __iter__(self) -> Iterator[Record]: ...
