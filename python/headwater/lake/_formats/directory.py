@@ -364,7 +364,8 @@ class ParquetDirectory(Table):
         for folder in sorted(folders, reverse=True):
             self._publish(folder, folders[folder], replaced[folder])
             self.store.delete_if_empty(folder)
-        self.store.move_all(added)
+        if added:
+            self.store.move_all(added)
 
     def _barrier(self, folder: str) -> str:
         return f"{folder}/unfinished-commit-{self._manifest.commit}.parquet"
