@@ -350,8 +350,10 @@ impl Inferred {
         }
         let mut json = Json::new(text);
         let mut read_state = ShapeReadState::new(limit);
-        let fields =
-            FieldShapes::read(&mut json, 0, &mut read_state).and_then(|fields| json.end().map(|()| fields));
+        let (known, published) = self.with_published(part);
+        let known = (published.is_none() && !comparison.is_malformed).then_some(&*known);
+        let fields = FieldShapes::read_new(&mut json, known, 0, &mut read_state)
+            .and_then(|new| json.end().map(|()| new.fields));
         let is_valid = match fields {
             _ if read_state.is_full() => return Err(DecodeError::TooManyFields),
             Ok(fields) => self.merge_record(part, fields).map(|()| !read_state.is_bad)?,

@@ -315,7 +315,7 @@ impl PartFilter {
                 if !(self.needs_actions || self.reader.opens_events()) {
                     self.json.read(bytes, bytes)
                 } else if !may_be_envelope(bytes) && self.json.read_unless_event(bytes) {
-                    Outcome::Covered
+                    self.json.accepted()
                 } else {
                     self.read_other(bytes, header, has_untyped)
                 }
@@ -429,6 +429,7 @@ impl JsonFilter {
     /// false.
     #[inline]
     fn read_unless_event(&mut self, text: &[u8]) -> bool {
+        self.fast_path.allow_longer_numbers(self.changes.merges_types);
         let Some(row) = &mut self.row else {
             return self.fast_path.check(text, &mut self.state) && !self.fast_path.may_be_event();
         };
@@ -447,9 +448,10 @@ impl JsonFilter {
     /// Reads the JSON text of a key or value that is stored as `bytes`.
     #[inline]
     fn read(&mut self, text: &[u8], bytes: &[u8]) -> Outcome {
+        self.fast_path.allow_longer_numbers(self.changes.merges_types);
         let Some(row) = &mut self.row else {
             return if self.fast_path.check(text, &mut self.state) {
-                Outcome::Covered
+                self.accepted()
             } else {
                 self.compare(text)
             };
@@ -459,7 +461,7 @@ impl JsonFilter {
         self.state.begin(bytes.len(), self.limit);
         if self.fast_path.read(text, row, &mut self.state) {
             self.count_row();
-            return Outcome::Covered;
+            return self.accepted();
         }
         match read_object(text, row, &mut self.state) {
             Ok(()) if self.state.problems.is_empty() => {}
@@ -474,6 +476,12 @@ impl JsonFilter {
         }
         self.count_row();
         self.compare(text)
+    }
+
+    /// Returns the outcome of a record that the fast path has accepted.
+    #[inline]
+    fn accepted(&mut self) -> Outcome {
+        if self.fast_path.take_longer_numbers() { Outcome::Candidate } else { Outcome::Covered }
     }
 
     /// Accounts for the size of the last row, and drops the columns if they exceed the limit of a batch.

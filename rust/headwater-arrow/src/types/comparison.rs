@@ -20,6 +20,8 @@ use crate::values::time_zone::Zone;
 pub(crate) struct Comparison {
     /// Whether the value is invalid, or merging it would change the shape.
     pub(crate) is_new: bool,
+    /// Whether the value is malformed, or has a known field twice.
+    pub(crate) is_malformed: bool,
     /// Whether it has a text that is not the date, the timestamp or the base64 that its field declares.
     pub(crate) has_invalid_text: bool,
     /// The fields that the types of the shape cannot hold.
@@ -48,6 +50,7 @@ impl Comparison {
     }
 
     pub(super) fn clear(&mut self) {
+        self.is_malformed = false;
         self.problems.clear();
         self.misfits.clear();
         self.found.clear();
@@ -111,7 +114,9 @@ impl Comparison {
         let found = &mut self.found[start..];
         if !found.is_sorted_by(|one, next| one.0 < next.0) {
             found.sort_unstable();
-            self.is_new |= found.windows(2).any(|pair| pair[0].0 == pair[1].0);
+            let has_duplicates = found.windows(2).any(|pair| pair[0].0 == pair[1].0);
+            self.is_new |= has_duplicates;
+            self.is_malformed |= has_duplicates;
         }
     }
 }
@@ -123,7 +128,9 @@ impl FieldShapes {
         result.has_invalid_text = false;
         result.clear();
         let mut json = Json::new(value);
-        result.is_new |= self.compare(&mut json, is_partial, result).and_then(|()| json.end()).is_err();
+        let has_failed = self.compare(&mut json, is_partial, result).and_then(|()| json.end()).is_err();
+        result.is_new |= has_failed;
+        result.is_malformed |= has_failed;
     }
 
     fn compare(
@@ -164,7 +171,7 @@ impl FieldShapes {
 
     /// Looks up a field. Most objects have the same field order, so `guess` is usually its index.
     #[inline]
-    fn find(&self, name: Text<'_>, guess: usize) -> Option<(usize, &String, &Shape)> {
+    pub(super) fn find(&self, name: Text<'_>, guess: usize) -> Option<(usize, &String, &Shape)> {
         match self.0.get_index(guess) {
             Some((known, shape)) if name.plain() == Some(known.as_bytes()) => Some((guess, known, shape)),
             _ => self.0.get_full(&*name.resolve().ok()?),
@@ -183,7 +190,7 @@ impl Shape {
 
     /// Skips the next value if it has a common form and adds nothing to the shape. Returns whether it did.
     #[inline]
-    fn skip_if_covered(&self, json: &mut Json<'_>) -> bool {
+    pub(super) fn skip_if_covered(&self, json: &mut Json<'_>) -> bool {
         match self {
             Shape::Number(numbers) => json.skip_with(|rest| {
                 let (number, end) = Decimal::parse(rest, 0)?;

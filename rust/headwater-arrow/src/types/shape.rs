@@ -124,15 +124,38 @@ impl FieldShapes {
         depth: usize,
         read_state: &mut ShapeReadState,
     ) -> Result<FieldShapes, Malformed> {
+        FieldShapes::read_new(json, None, depth, read_state).map(|objects| objects.fields)
+    }
+
+    /// Like [`FieldShapes::read`], but may leave out the fields that add nothing to `known`. It then does not notice if
+    /// one of them occurs twice.
+    pub(crate) fn read_new(
+        json: &mut Json<'_>,
+        known: Option<&FieldShapes>,
+        depth: usize,
+        read_state: &mut ShapeReadState,
+    ) -> Result<Undeclared, Malformed> {
         let mut fields = FieldShapes::default();
         let mut more = json.open_object().ok_or_else(|| json.malformed("expected a JSON object"))?;
+        let mut guess = 0;
+        let mut left_out = 0;
         while more {
             read_state.fields_left =
                 read_state.fields_left.checked_sub(1).ok_or_else(|| json.malformed("too many fields"))?;
+            let name = json.name()?;
+            let earlier = known.and_then(|known| known.find(name, guess)).map(|(index, _, shape)| {
+                guess = index + 1;
+                shape
+            });
+            if earlier.is_some_and(|earlier| earlier.skip_if_covered(json)) {
+                left_out += 1;
+                more = json.more_fields()?;
+                continue;
+            }
             // Arrow's C interface cannot pass a name with a NUL character.
-            let name = json.name()?.resolve().ok().filter(|name| !name.contains('\0'));
+            let name = name.resolve().ok().filter(|name| !name.contains('\0'));
             let start = json.position();
-            let shape = Shape::read(json, depth + 1, read_state).or_else(|_| {
+            let shape = Shape::read(json, earlier, depth + 1, read_state).or_else(|_| {
                 read_state.is_bad = true;
                 json.rewind(start);
                 json.value().map(|_| Shape::Null)
@@ -143,7 +166,7 @@ impl FieldShapes {
             }
             more = json.more_fields()?;
         }
-        Ok(fields)
+        Ok(Undeclared { keys_max: fields.0.len() + left_out, fields })
     }
 
     fn add(&mut self, name: String, shape: Shape) {
@@ -212,21 +235,27 @@ impl FieldShapes {
 }
 
 impl Shape {
-    /// Reads the shape of the next value.
-    fn read(json: &mut Json<'_>, depth: usize, read_state: &mut ShapeReadState) -> Result<Shape, Malformed> {
+    /// Reads the shape of the next value. See [`FieldShapes::read_new`] for `known`.
+    fn read(
+        json: &mut Json<'_>,
+        known: Option<&Shape>,
+        depth: usize,
+        read_state: &mut ShapeReadState,
+    ) -> Result<Shape, Malformed> {
         if depth > DEPTH_MAX {
             return json.copy_to(&mut String::new()).map(|()| Shape::Json);
         }
         if json.at_object() {
-            let fields = FieldShapes::read(json, depth, read_state)?;
-            return Ok(Shape::Undeclared(Undeclared { keys_max: fields.0.len(), fields }));
+            let known =
+                if let Some(Shape::Undeclared(objects)) = known { Some(&objects.fields) } else { None };
+            return FieldShapes::read_new(json, known, depth, read_state).map(Shape::Undeclared);
         }
         if let Some(mut more) = json.open_array() {
             let mut item = Shape::Null;
             let before = read_state.fields_left;
             let mut retained_fields = 0;
             while more {
-                item = item.merge(Shape::read(json, depth + LIST_DEPTH, read_state)?);
+                item = item.merge(Shape::read(json, None, depth + LIST_DEPTH, read_state)?);
                 // Merging frees the fields that elements share. Counting after each element would be quadratic.
                 if before - read_state.fields_left > 2 * retained_fields && !read_state.is_full() {
                     retained_fields = item.inner().map_or(0, FieldShapes::count);
@@ -241,7 +270,7 @@ impl Shape {
     }
 
     /// Returns the shape of a value without looking into it; `None` if it is invalid.
-    pub(super) fn of_leaf(value: Value<'_>) -> Option<Shape> {
+    pub(crate) fn of_leaf(value: Value<'_>) -> Option<Shape> {
         Some(match value {
             Value::Word(b"null") => Shape::Null,
             Value::Word(b"true" | b"false") => Shape::Boolean,

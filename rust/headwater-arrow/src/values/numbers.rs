@@ -235,6 +235,12 @@ impl Numbers {
         (wider == self.and(other) && wider.data_type() == self.data_type()).then_some(wider)
     }
 
+    /// Returns whether `other` has the same type, and the same properties apart from the numbers of digits.
+    pub(crate) fn differ_only_in_digits(self, other: Numbers) -> bool {
+        other == Numbers { whole_digits: other.whole_digits, scale: other.scale, ..self }
+            && other.data_type() == self.data_type()
+    }
+
     /// Combines the properties of two sets of numbers.
     pub(crate) fn and(self, other: Numbers) -> Numbers {
         Numbers {

@@ -3,6 +3,7 @@
 use arrow_schema::{DataType, Field, TimeUnit};
 
 use super::Record;
+use super::digits::Noted;
 use super::leaves::{boolean, decimal, json_text, number, string, time, word_as_text};
 use super::object::Object;
 use super::text::{hash_of, read_string};
@@ -24,6 +25,7 @@ pub(super) struct Expected {
     form: Form,
     /// Checks values that do not have the expected form. Nested forms have no shape here, and only accept null instead.
     shape: Option<Shape>,
+    longer_numbers: Option<Noted>,
 }
 
 /// The form of a value, with the known range of its numbers or times.
@@ -126,9 +128,11 @@ impl Expected {
         match Form::new(field, shape) {
             Form::Other if field.is_some() && shape.is_some_and(|shape| *shape != Shape::Null) => {
                 let steps = [Expected::new(None, shape), Expected::new(field, None)];
-                Expected { form: Form::TwoSteps(Box::new(steps)), shape: None }
+                Expected { form: Form::TwoSteps(Box::new(steps)), shape: None, longer_numbers: None }
             }
-            form => Expected { shape: shape.filter(|_| !form.is_nested()).cloned(), form },
+            form => {
+                Expected { shape: shape.filter(|_| !form.is_nested()).cloned(), form, longer_numbers: None }
+            }
         }
     }
 
@@ -193,13 +197,31 @@ impl Expected {
         }
         let mut json = Json::at(text, at);
         let is_covered = |shape: &Shape| shape.covers(&mut json, &mut record.scratch.comparison);
-        if self.form.is_nested() || !self.shape.as_ref().is_none_or(is_covered) {
+        if self.form.is_nested()
+            || !(self.shape.as_ref().is_none_or(is_covered) || self.is_longer_number(record, at))
+        {
             return None;
         }
         let Some(column) = column else { return skip(text, at) };
         json.rewind(at);
         column.read(&mut json, record.state).ok().filter(|()| record.state.problems.is_empty())?;
         Some(json.position())
+    }
+
+    /// Returns whether the value is a number that only adds digits to the shape, and whether that is allowed.
+    fn is_longer_number(&mut self, record: &mut Record<'_>, at: usize) -> bool {
+        let longer_numbers = &mut record.scratch.longer_numbers;
+        if longer_numbers.are_allowed
+            && let Form::Number(Some(known)) = &mut self.form
+            && let Some(Shape::Number(of_shape)) = &mut self.shape
+            && let Some(Shape::Number(number)) =
+                Json::at(record.text, at).value().ok().and_then(Shape::of_leaf)
+        {
+            let is_accepted = longer_numbers.accept(number, known, &mut self.longer_numbers);
+            *of_shape = *known;
+            return is_accepted;
+        }
+        false
     }
 }
 

@@ -7,13 +7,17 @@
 //! This path only succeeds for a record that is valid and adds nothing to the shapes. It converts the common forms of
 //! values itself, and leaves the others to the general code, value by value. At anything else it gives up, undoes what
 //! it has appended, and the general path reads the record. `tools/fuzz` compares the two paths.
+//!
+//! For inference, a record may also add digits to numbers, see [`digits`].
 
+mod digits;
 mod expected;
 mod leaves;
 mod object;
 mod text;
 
 use arrow_schema::Fields;
+use digits::LongerNumbers;
 use object::Object;
 
 use super::row::Row;
@@ -40,6 +44,7 @@ struct Scratch {
     other_keys: usize,
     /// The hashes of the keys of the open maps, the innermost last.
     hashes: Vec<u64>,
+    longer_numbers: LongerNumbers,
 }
 
 /// The record that is being read.
@@ -56,6 +61,19 @@ impl FastPath {
         let mut root = Object::new(Some(fields), shapes, usize::MAX);
         root.ignores_others = ignores_others;
         FastPath { root, scratch: Scratch::default(), event_members: Vec::new(), examined_members: 0 }
+    }
+
+    /// Sets whether a record may have numbers with more digits than the shapes, if they keep their types.
+    #[inline]
+    pub(crate) fn allow_longer_numbers(&mut self, are_allowed: bool) {
+        self.scratch.longer_numbers.are_allowed = are_allowed;
+    }
+
+    /// Returns whether the last record, which this path has accepted, has longer numbers. The caller must then pass it
+    /// on to inference, because later records with such numbers are no longer reported.
+    #[inline]
+    pub(crate) fn take_longer_numbers(&mut self) -> bool {
+        self.scratch.longer_numbers.pass_on()
     }
 
     /// Adds a record to `row`, which has the columns of the fields. Returns false, and adds nothing, if the general
@@ -95,6 +113,7 @@ impl FastPath {
     #[inline]
     fn read_root(&mut self, text: &[u8], row: Option<&mut Row>, state: &mut RowState) -> bool {
         self.scratch.hashes.clear();
+        self.scratch.longer_numbers.begin_record();
         let end = self.root.read(&mut Record { text, state, scratch: &mut self.scratch }, 0, row);
         end.is_some_and(|end| after_space(text, end) == text.len())
     }
