@@ -89,6 +89,9 @@ def test_filters(rest):
         "ratio != null": [],
     }
     assert {text: offsets(rest, topic, filter=text) for text in cases} == cases
+    for text, count in [("to.citty = x", 1), ("to.city = x", 0)]:
+        warnings = rest.call("GET", f"topics/{topic}/records", params={"filter": text})["warnings"]
+        assert ["tests the field `to.citty`" in warning for warning in warnings] == [True] * count
     for invalid in [
         "id",
         "id =",

@@ -67,9 +67,26 @@ def test_texts_that_are_the_same_number_are_not_equal(broker, topic):
     for offset, text in enumerate(texts):
         assert offsets(topic, broker, filter=f"id = {text}") == [offset]
         assert offsets(topic, broker, filter=f'__key = "{text}"') == [offset]
-        assert offsets(topic, broker, filter=f"__key = {text}") == ([7, 8] if "." in text else [offset])
+        assert offsets(topic, broker, filter=f"__key = {text}") == [offset]
     assert len(offsets(topic, broker, filter="id != 0E0")) == len(texts) - 1
-    assert offsets(topic, broker, filter="id > 1 and id < 2") == [7, 8]
+    for field in ("id", "__key"):
+        assert offsets(topic, broker, filter=f"{field} > 1 and {field} < 1.2") == [7, 8]
+
+
+@pytest.mark.parametrize("field", ["kindd", "to.citty", "to.city.name", "__key.id", "__offset", '"a b"'])
+def test_a_field_that_no_record_has_is_refused(broker, mixed, field):
+    with pytest.raises(MisuseError, match=rf"tests the field `{field}`.*\nhint: .*`{field}\?`"):
+        headwater.scan(mixed, broker, filter=f"kind = order and {field} != 1").to_arrow()
+    assert offsets(mixed, broker, filter=f"kind = order and {field}? = 1") == []
+
+
+def test_a_field_may_be_rare_or_null_or_in_a_list(broker, topic):
+    values = [{"rare": None, "items": [{}, {"n": 1}], "valid?": True}, {"id": 1}]
+    with headwater.Producer(broker) as producer:
+        producer.produce_many(topic, values, partition=0)
+    for text in ("rare != null", "items.n = 1", "items.0.n = 1", "items.5 = 1"):
+        assert offsets(topic, broker, filter=text, start={0: 1}) == []
+    assert offsets(topic, broker, filter="valid? = true") == [0]
 
 
 @pytest.mark.parametrize("text", ["city = New York", "n = 1 or n = 2"])

@@ -237,6 +237,7 @@ def scan(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOptions]) ->
         partitions: the partitions to read, in this order; default: all.
         filter: conditions on the fields of the records, as in the console: `"customer.city = Oslo and price >= 10"`.
             Other records are skipped before the types are inferred. Paths include an envelope, as in `after.city`.
+            A field that no record has is an error, unless you write it as `city?`.
         search, search_in: a text that the records must contain, in upper or lower case, and where: "key", "value",
             "headers", or by default "all".
         current_state: return only the last row of each key, without the keys that a tombstone or a change event has

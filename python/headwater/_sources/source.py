@@ -109,10 +109,14 @@ class Source(ABC):
 
 
 class TopicSource(Source):
-    """The records of a plan. It reports the plan's losses, unless another source `has_warned` of them."""
+    """The records of a plan. It reports the plan's losses, unless another source `has_warned` of them.
 
-    def __init__(self, plan: Plan, *, has_warned: bool = False) -> None:
+    If it `checks_filter`, its first use fails for a field of the filter that no record has.
+    """
+
+    def __init__(self, plan: Plan, *, has_warned: bool = False, checks_filter: bool = False) -> None:
         self._plan = plan
+        self._checks_filter = checks_filter
         self._has_warned = has_warned
 
     @property
@@ -134,6 +138,9 @@ class TopicSource(Source):
         if not self._has_warned:
             warn_of_missing_records(self._plan)
             self._has_warned = True
+        if self._checks_filter:
+            self._plan.check_filter()
+            self._checks_filter = False
         return self._plan
 
     def pin(self) -> list[int]:
@@ -235,7 +242,7 @@ class TopicSource(Source):
 def open_topic(topic: str, cluster: Any, options: ReadOptions) -> TopicSource:
     """Checks the options, and returns the source of a topic. Reads nothing yet."""
     # `needs` makes the plan report it if compaction has removed records after a checkpoint in `start`.
-    return TopicSource(Plan(topic, cluster, options, needs="history"))
+    return TopicSource(Plan(topic, cluster, options, needs="history"), checks_filter=True)
 
 
 def describe_sample(topic: str, hint: str | None = None) -> str:

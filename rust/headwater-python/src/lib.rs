@@ -120,7 +120,7 @@ mod _headwater {
     use super::tables::ordering::{PlainColumn, order_changes, survive_truncations};
     #[pymodule_export]
     use super::tables::originals::{
-        SchemaComparison, bytes_by_partition, merge_records, selected_records, span_of_records,
+        KeyOrder, SchemaComparison, bytes_by_partition, merge_records, selected_records, span_of_records,
     };
     #[pymodule_export]
     use super::tables::own_records::{never_wait_for_own_records, wait_for_own_records};

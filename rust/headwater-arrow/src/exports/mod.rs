@@ -32,7 +32,7 @@ use headwater_error::{Explain, Explanation};
 pub use migration::Migration;
 pub use read::{FileRows, manifest_text};
 pub use retyping::{Retyping, infer_bad_rows};
-pub use split::{BadRecord, count_bad, first_misfit, split_bad};
+pub use split::{BadRecord, count_bad, first_misfit, places_of_bad, split_bad};
 
 use crate::tables::error::DecodeError;
 

@@ -1,7 +1,7 @@
 //! Divides rows into good rows and bad records.
 
 use arrow_array::cast::AsArray;
-use arrow_array::types::{Int32Type, Int64Type};
+use arrow_array::types::{Int32Type, Int64Type, TimestampMillisecondType};
 use arrow_array::{Array, BooleanArray, RecordBatch};
 use arrow_select::filter::filter_record_batch;
 
@@ -46,6 +46,20 @@ pub fn split_bad(rows: &RecordBatch) -> Result<(RecordBatch, Vec<BadRecord<'_>>)
         ));
     }
     Ok((filter_record_batch(rows, &BooleanArray::from(is_good))?, bad))
+}
+
+/// Returns the partition, the offset and the timestamp in ms of each row with an error.
+///
+/// # Panics
+/// Like [`split_bad`].
+pub fn places_of_bad(rows: &RecordBatch) -> Vec<(i32, i64, i64)> {
+    let errors = [VALUE_ERROR, KEY_ERROR].map(|name| rows.column_by_name(name));
+    let is_bad = |row: &usize| errors.iter().flatten().any(|errors| errors.is_valid(*row));
+    let partitions = rows["__partition"].as_primitive::<Int32Type>();
+    let offsets = rows["__offset"].as_primitive::<Int64Type>();
+    let timestamps = rows["__timestamp"].as_primitive::<TimestampMillisecondType>();
+    let place = |row| (partitions.value(row), offsets.value(row), timestamps.value(row));
+    (0..rows.num_rows()).filter(is_bad).map(place).collect()
 }
 
 /// Returns the partition, the offset and the reason of the first record that was decoded, but does not fit its columns.

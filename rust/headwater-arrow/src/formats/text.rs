@@ -132,6 +132,7 @@ impl TextDecoder {
         bytes: &[u8],
         header: Option<SchemaHeader<'_>>,
     ) -> Result<Option<Result<Vec<u8>, Explanation>>, RegistryFailure> {
+        self.reader.enter(topic);
         if self.needs_registry(bytes, header)
             && let Some(registry) = self.registry.clone()
         {

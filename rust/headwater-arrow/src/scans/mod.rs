@@ -14,6 +14,7 @@ pub(crate) mod compaction;
 pub(crate) mod error;
 pub(crate) mod expiry;
 pub(crate) mod extent;
+mod filter_check;
 mod history;
 pub(crate) mod host;
 pub(crate) mod inference;

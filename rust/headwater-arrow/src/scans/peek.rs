@@ -119,10 +119,11 @@ pub fn sample_topic(
     let extent = plan.extent_in(source)?;
     // A separate cache, because the next pass gains more from the first batches than from these.
     let mut fetched = ReadCache::default();
-    if plan.selector.is_some() {
+    if let Some(selector) = &plan.selector {
         // The records that are left out must not make the format of the others ambiguous.
         let limits = BatchLimits { rows: SELECTED_VALUES, ..plan.limits };
-        let selected = ScanPlan { limits, projection: value_columns(), ..plan.clone() };
+        let selector = Some(selector.matching());
+        let selected = ScanPlan { limits, selector, projection: value_columns(), ..plan.clone() };
         let mut count = 0;
         recognizer.forget_counts();
         return read(&selected, &extent, &extent.ranges(), source, &mut fetched, &mut |_, batch| {
@@ -185,7 +186,7 @@ fn all_values(plan: &ScanPlan) -> ScanPlan {
 }
 
 /// Selects values and headers. They are copied, because a view would keep a whole decompressed batch in memory.
-fn value_columns() -> Projection {
+pub(super) fn value_columns() -> Projection {
     Projection::of_records(&[Column::Value, Column::Headers], Default::default())
 }
 

@@ -542,7 +542,7 @@ fn known_projection(options: &TableOptions) -> Result<OnceLock<Projection>, Scan
 
 /// Turns the error of damaged or undecodable records into `None`. A read must not fail at records that it leaves out,
 /// and its own pass reports the others.
-fn unless_unreadable<T>(result: Result<T, ScanError>) -> Result<Option<T>, ScanError> {
+pub(super) fn unless_unreadable<T>(result: Result<T, ScanError>) -> Result<Option<T>, ScanError> {
     match result {
         Err(ScanError::Decode(_) | ScanError::Backup(_)) => Ok(None),
         other => other.map(Some),

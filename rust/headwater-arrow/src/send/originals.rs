@@ -1,7 +1,8 @@
 //! Batches of undecoded records on their way to another topic, and what must be checked before they are sent.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::{BTreeSet, BinaryHeap, HashMap};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
@@ -160,6 +161,71 @@ impl<'a> Originals<'a> {
         }
         Ok(found)
     }
+}
+
+/// Finds a key whose records a merge by timestamp would put into the wrong order.
+///
+/// That takes a key in several partitions, and timestamps that decrease within one. A first pass usually rules out one of
+/// the two. Only otherwise does a second pass need memory for each key.
+pub struct KeyOrder {
+    /// The last timestamp of each partition.
+    last_ms: Vec<i64>,
+    is_sorted: bool,
+    /// Those that would choose the partitions of all keys so far.
+    partitioners: Vec<Partitioner>,
+    /// The partition and the offset of the newest record of each key, and its timestamp, by the hash of the key.
+    newest: HashMap<u64, (i32, i64, i64)>,
+}
+
+impl KeyOrder {
+    /// Begins the check of a source with this number of partitions (at least one).
+    pub fn new(partitions: usize) -> KeyOrder {
+        KeyOrder {
+            last_ms: vec![i64::MIN; partitions],
+            is_sorted: true,
+            partitioners: vec![Partitioner::Murmur2Random, Partitioner::ConsistentRandom],
+            newest: HashMap::new(),
+        }
+    }
+
+    /// Adds the next records of a partition in the first pass. Returns whether the second one is needed.
+    pub fn is_at_risk(&mut self, records: &Originals<'_>) -> bool {
+        let count = self.last_ms.len();
+        for (row, (&partition, &ms)) in records.partitions.iter().zip(records.timestamps).enumerate() {
+            if let Some(last_ms) = self.last_ms.get_mut(partition as usize) {
+                self.is_sorted &= *last_ms <= ms;
+                *last_ms = ms;
+            }
+            if let Some(key) = named_key(records, row) {
+                self.partitioners.retain(|each| each.partition(key, count) == Some(partition));
+            }
+        }
+        !self.is_sorted && self.partitioners.is_empty()
+    }
+
+    /// Adds merged records in the second pass.
+    ///
+    /// Returns the partitions and the offsets of two records of a key, if the newer one comes first.
+    pub fn first_reversal(&mut self, records: &Originals<'_>) -> Option<[(i32, i64); 2]> {
+        for (row, (&partition, &ms)) in records.partitions.iter().zip(records.timestamps).enumerate() {
+            let Some(key) = named_key(records, row) else { continue };
+            let offset = records.offsets[row];
+            let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
+            let newest = self.newest.entry(hash).or_insert((partition, offset, ms));
+            let (newest_partition, newest_offset, newest_ms) = *newest;
+            if ms >= newest_ms {
+                *newest = (partition, offset, ms);
+            } else if partition != newest_partition {
+                return Some([(newest_partition, newest_offset), (partition, offset)]);
+            }
+        }
+        None
+    }
+}
+
+/// Returns the key of a record, unless it is null or empty. librdkafka spreads both over all partitions.
+fn named_key<'a>(records: &Originals<'a>, row: usize) -> Option<&'a [u8]> {
+    bytes_at(records.parts[0], row).filter(|key| !key.is_empty())
 }
 
 fn bytes_at(column: &BinaryArray, row: usize) -> Option<&[u8]> {

@@ -408,7 +408,7 @@ impl Projection {
 
     /// Adds the columns from which a record can be copied, under their prefixed names.
     pub fn with_records(&self) -> Projection {
-        let names = [KEY_BYTES, "__value", "__partition", "__offset", "__headers"].into_iter();
+        let names = [KEY_BYTES, "__value", "__partition", "__offset", "__timestamp", "__headers"].into_iter();
         let added =
             names.filter(|name| self.schema.fields().find(name).is_none()).filter_map(optional_column);
         let own =

@@ -8,11 +8,12 @@ use std::str::FromStr;
 
 use headwater_error::{Explain, Explanation};
 
-use super::json::{Json, Value};
+use super::json::{Json, Malformed, Value};
 use super::numbers::{integer, is_number};
 use super::time_zone::Zone;
 
-const CONDITIONS_MAX: usize = 8;
+/// Each condition has one bit in a set of them.
+const CONDITIONS_MAX: usize = u8::BITS as usize;
 /// The most names in a path. Each level reads the text below it once more.
 const PATH_MAX: usize = 8;
 /// Longer operators come before their prefixes.
@@ -30,6 +31,8 @@ struct Condition {
     operand: String,
     /// An operand in quotes only matches strings.
     is_quoted: bool,
+    /// With `?` after its path, no record needs to have the field, or to be JSON.
+    is_optional: bool,
 }
 
 impl FromStr for FieldFilter {
@@ -44,9 +47,14 @@ impl FromStr for FieldFilter {
         let mut conditions = Vec::new();
         loop {
             let mut path = Vec::new();
+            let mut is_optional = false;
             while let Some(next) = if path.is_empty() { Some(rest) } else { rest.strip_prefix('.') } {
                 rest = next;
-                path.push(word(&mut rest, ".=!<>~[]()").ok_or_else(|| expected("a field", rest))?.0);
+                path.push(word(&mut rest, ".=!<>~[]()?").ok_or_else(|| expected("a field", rest))?.0);
+                if let Some(after) = rest.strip_prefix('?') {
+                    is_optional = true;
+                    rest = after.trim_start();
+                }
             }
             let operator = OPERATORS.into_iter().find(|operator| rest.starts_with(operator));
             let operator = operator.ok_or_else(|| expected("=, !=, <, <=, >, >= or ~", rest))?;
@@ -60,7 +68,7 @@ impl FromStr for FieldFilter {
                 .into());
             }
             let operand = if operator == "~" { operand.to_lowercase() } else { operand };
-            conditions.push(Condition { path, operator, operand, is_quoted });
+            conditions.push(Condition { path, operator, operand, is_quoted, is_optional });
             match rest.split_once(char::is_whitespace) {
                 Some((and, next)) if and.eq_ignore_ascii_case("and") => rest = next,
                 _ if rest.is_empty() => return Ok(Self(conditions)),
@@ -119,36 +127,148 @@ impl FieldFilter {
 
     /// Returns whether a condition tests the key, or else whether one tests the value.
     pub(crate) fn reads(&self, is_key: bool) -> bool {
-        self.0.iter().any(|condition| (condition.path[0] == "__key") == is_key)
+        self.0.iter().any(|condition| condition.is_on_key() == is_key)
     }
 
     /// Returns whether a record matches. Paths lead into the value, unless they begin with `__key`, `__value` or `$`.
     pub fn matches(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> bool {
-        self.0.iter().all(|condition| {
-            let (bytes, path) = match condition.path[0].as_str() {
-                "__key" => (key, &condition.path[1..]),
-                "__value" | "$" => (value, &condition.path[1..]),
-                _ => (value, &condition.path[..]),
-            };
-            let mut json = Json::new(bytes.unwrap_or(b"null"));
-            let holds = match (json.value().ok().filter(|_| json.end().is_ok()), bytes) {
-                (Some(root @ (Value::Nested(_) | Value::Text(_))), _) | (Some(root), None) => {
-                    condition.holds(root, path)
-                }
-                (_, Some(plain)) if path.is_empty() => {
-                    let text = String::from_utf8_lossy(plain);
-                    let are_numbers =
-                        !condition.is_quoted && is_decimal(&text) && is_decimal(&condition.operand);
-                    Some(condition.compare(&text, !are_numbers))
-                }
-                _ => None,
-            };
-            holds.is_some_and(|holds| holds != (condition.operator == "!="))
+        self.test(key, value) == Some(true)
+    }
+
+    /// Like [`FieldFilter::matches`], but returns `None` if the result depends on a value that is not JSON.
+    pub(crate) fn test(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> Option<bool> {
+        let mut is_known = true;
+        for condition in &self.0 {
+            match condition.test(key, value) {
+                Some(true) => {}
+                Some(false) => return Some(false),
+                None => is_known = false,
+            }
+        }
+        is_known.then_some(true)
+    }
+
+    /// Returns the paths of the fields that some record must have.
+    pub fn required_paths(&self) -> Vec<Vec<String>> {
+        self.0.iter().filter(|each| each.is_required()).map(|each| each.path.clone()).collect()
+    }
+
+    /// Returns the set of the conditions that have these paths.
+    pub(crate) fn required(&self) -> u8 {
+        self.set_of(Condition::is_required)
+    }
+
+    /// Returns the set of the conditions whose fields a record has, even if they are null.
+    pub(crate) fn present_in(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> u8 {
+        self.set_of(|condition| {
+            let root = parsed(if condition.is_on_key() { key } else { value });
+            root.is_some_and(|root| has_field(root, condition.field()))
         })
+    }
+
+    /// Returns the path of the first condition in a set, as a filter spells it.
+    pub(crate) fn first_path(&self, set: u8) -> Option<String> {
+        let spelled = |name: &String| {
+            let is_plain = name.chars().all(|one| one.is_alphanumeric() || "_-$@".contains(one));
+            if is_plain { name.clone() } else { format!("{name:?}") }
+        };
+        let condition = self.0.get(set.trailing_zeros() as usize)?;
+        Some(Vec::from_iter(condition.path.iter().map(spelled)).join("."))
+    }
+
+    /// Returns the set of the conditions that have no result for a record.
+    pub(crate) fn undecided(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> u8 {
+        self.set_of(|condition| condition.test(key, value).is_none())
+    }
+
+    fn set_of(&self, is_member: impl Fn(&Condition) -> bool) -> u8 {
+        self.0.iter().rev().fold(0, |set, condition| (set << 1) | u8::from(is_member(condition)))
     }
 }
 
+/// Returns the only JSON value in a key or a value.
+fn parsed(bytes: Option<&[u8]>) -> Option<Value<'_>> {
+    let mut json = Json::new(bytes.unwrap_or(b"null"));
+    json.value().ok().filter(|_| json.end().is_ok())
+}
+
+/// Returns whether `value` has a field, or one of its elements if it is a list.
+fn has_field(value: Value<'_>, path: &[String]) -> bool {
+    let Some((first, below)) = path.split_first() else { return true };
+    let is_in =
+        |object: Value<'_>| matches!(member(object, first), Ok(Some(inner)) if has_field(inner, below));
+    let mut json = Json::new(value.source());
+    let Some(mut has_more) = json.open_array() else { return is_in(value) };
+    let is_position = first.parse::<usize>().is_ok();
+    let mut is_found = is_position && below.is_empty();
+    while has_more
+        && !is_found
+        && let Ok(element) = json.value()
+    {
+        is_found = if is_position { has_field(element, below) } else { is_in(element) };
+        has_more = json.more_elements() == Ok(true);
+    }
+    is_found
+}
+
+/// Returns the last field of an object that has this name.
+fn member<'a>(value: Value<'a>, wanted: &str) -> Result<Option<Value<'a>>, Malformed> {
+    let mut json = Json::new(value.source());
+    let mut found = None;
+    let mut has_more = json.open_object().unwrap_or(false);
+    while has_more {
+        let name = json.name()?;
+        let field = json.value()?;
+        if name.resolve() == Ok(Cow::Borrowed(wanted)) {
+            found = Some(field);
+        }
+        has_more = json.more_fields()?;
+    }
+    Ok(found)
+}
+
 impl Condition {
+    fn is_on_key(&self) -> bool {
+        self.path[0] == "__key"
+    }
+
+    /// Returns the path inside the key or the value.
+    fn field(&self) -> &[String] {
+        &self.path[usize::from(matches!(self.path[0].as_str(), "__key" | "__value" | "$"))..]
+    }
+
+    fn is_required(&self) -> bool {
+        !self.is_optional && !self.field().is_empty()
+    }
+
+    /// Returns `None` if it needs a field of a value that is not JSON.
+    fn test(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> Option<bool> {
+        let bytes = if self.is_on_key() { key } else { value };
+        let path = self.field();
+        let holds = match (parsed(bytes), bytes) {
+            (Some(root @ (Value::Nested(_) | Value::Text(_))), _) | (Some(root), None) => {
+                self.holds(root, path)
+            }
+            (_, Some(plain)) if path.is_empty() => {
+                let text = String::from_utf8_lossy(plain);
+                // A key is a name, so the keys `1.1` and `1.10` differ.
+                let is_name = self.is_on_key() && self.is_equality();
+                let are_numbers =
+                    !is_name && !self.is_quoted && is_decimal(&text) && is_decimal(&self.operand);
+                Some(self.compare(&text, !are_numbers))
+            }
+            (Some(Value::Word(b"true" | b"false" | b"null")), _) | (_, Some([])) => return Some(false),
+            (Some(Value::Word(word)), _) if is_number(word) => return Some(false),
+            _ => None,
+        };
+        let may_be_other = self.is_optional || self.is_on_key();
+        holds.map(|holds| holds != (self.operator == "!=")).or(may_be_other.then_some(false))
+    }
+
+    fn is_equality(&self) -> bool {
+        matches!(self.operator, "=" | "==" | "!=")
+    }
+
     /// Tests `value`, or each of its elements if it is a list. `!=` is tested as `=`. Returns `None` for invalid JSON.
     fn holds(&self, value: Value<'_>, path: &[String]) -> Option<bool> {
         let mut json = Json::new(value.source());
@@ -179,23 +299,17 @@ impl Condition {
                 }
             });
         };
-        let mut json = Json::new(value.source());
-        let mut found = NULL;
-        let mut has_more = json.open_object().unwrap_or(false);
-        while has_more {
-            let name = json.name().ok()?;
-            let field = json.value().ok()?;
-            if name.resolve() == Ok(Cow::Borrowed(wanted)) {
-                found = field;
-            }
-            has_more = json.more_fields().ok()?;
+        let mut found = member(value, wanted).ok()?;
+        if found.is_none() && self.is_optional {
+            // The `?` may be a part of the name, as in `valid?`.
+            found = member(value, &format!("{wanted}?")).ok()?;
         }
-        self.holds(found, below)
+        self.holds(found.unwrap_or(NULL), below)
     }
 
     fn compare(&self, own: &str, is_string: bool) -> bool {
         let operand = self.operand.as_str();
-        let is_equality = matches!(self.operator, "=" | "==" | "!=");
+        let is_equality = self.is_equality();
         if self.operator == "~" {
             return (is_string || own != "null") && own.to_lowercase().contains(operand);
         }

@@ -39,8 +39,8 @@ pub(crate) struct CopyRecords {
     /// The topic to append to, in the cluster of `--bootstrap`
     #[arg(value_name = "TARGET")]
     to: String,
-    /// Where to start: `earliest`, an offset, `-5` for five before the end, offsets by partition (`0:17,1:4`), a date
-    /// and time (UTC by default), or `@MILLISECONDS` [default: earliest]
+    /// Where to start: `earliest`, an offset, `-5` for the last five records of each partition, offsets by partition
+    /// (`0:17,1:4`), a date and time (UTC by default), or `@MILLISECONDS` [default: earliest]
     #[arg(long, value_name = "WHERE", allow_negative_numbers = true, help_heading = "Records to copy")]
     start: Option<ScanBound>,
     /// Where to stop (exclusive), in the forms of `--start` [default: latest]
@@ -56,6 +56,13 @@ pub(crate) struct CopyRecords {
     /// confluent-kafka and kcat do [default: each record keeps its partition]
     #[arg(long, value_name = "NAME", help_heading = "Target topic")]
     partitioner: Option<String>,
+    /// What to do if a key is in several partitions, and merging them would put its newer record first: `fail`, or
+    /// `warn` and continue [default: fail]
+    #[arg(long, value_name = "HOW", help_heading = "Target topic")]
+    on_unknown_order: Option<String>,
+    /// Do not check that the schema ids of the records mean the same in the target
+    #[arg(long, help_heading = "Target topic")]
+    ignore_schemas: bool,
     /// Give the records the current time instead of their timestamps
     #[arg(long, help_heading = "Target topic")]
     new_timestamps: bool,

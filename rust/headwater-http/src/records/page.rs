@@ -141,7 +141,13 @@ pub(crate) async fn read(
     };
     let mut next = selection.unread(place, &unnamed)?;
     let page = Page::new(&selection, order, limit, search);
-    let (page, slot) = fill(&call, (page, slot), &mut selection, isolation_level).await?;
+    let (mut page, slot) = fill(&call, (page, slot), &mut selection, isolation_level).await?;
+    // A cursor has a topic id. Its earlier pages may have had the field.
+    if place.topic_id.is_none()
+        && let Some(problem) = page.search.rule.as_ref().and_then(headwater_arrow::Search::unseen_field)
+    {
+        page.warnings.add(problem);
+    }
     next.extend(page.next());
     let answer = Answer {
         complete: selection.unavailable.is_empty()

@@ -195,6 +195,10 @@ impl TableRows {
         run(py, |_| exports::first_misfit(&self.0))
     }
 
+    fn places_of_bad(&self) -> Vec<(i32, i64, i64)> {
+        exports::places_of_bad(&self.0)
+    }
+
     fn json_texts(&self, column: &str) -> PyResult<Vec<Option<Vec<u8>>>> {
         let schema = self.0.schema();
         let texts = schema

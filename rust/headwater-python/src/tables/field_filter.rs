@@ -22,6 +22,11 @@ impl FieldFilter {
         self.0.conditions()
     }
 
+    #[getter]
+    fn required_paths(&self) -> Vec<Vec<String>> {
+        self.0.required_paths()
+    }
+
     fn matches(&self, keys: Vec<Option<PyBackedBytes>>, values: Vec<Option<PyBackedBytes>>) -> Vec<bool> {
         keys.iter()
             .zip(&values)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use headwater_arrow::send::originals::Originals;
+use headwater_arrow::send::originals::{self, Originals};
 use headwater_arrow::{DecodeError, RegistryFailure, ScanError, Schemas};
 use headwater_client::partitioner::Partitioner;
 use headwater_env::sync::Mutex;
@@ -56,6 +56,26 @@ pub(crate) fn selected_records(py: Python<'_>, rows: &TableRows, plan: &Plan) ->
     selected.map(TableRows).map_err(|error| ScanError::from(error).into_py_err(py))
 }
 
+/// Checks the order of the keys in a merge.
+#[pyclass(module = "headwater._headwater")]
+pub(crate) struct KeyOrder(originals::KeyOrder);
+
+#[pymethods]
+impl KeyOrder {
+    #[new]
+    fn new(partitions: usize) -> KeyOrder {
+        KeyOrder(originals::KeyOrder::new(partitions.max(1)))
+    }
+
+    fn is_at_risk(&mut self, rows: &TableRows) -> PyResult<bool> {
+        Ok(self.0.is_at_risk(&originals(rows)?))
+    }
+
+    fn first_reversal(&mut self, rows: &TableRows) -> PyResult<Option<[(i32, i64); 2]>> {
+        Ok(self.0.first_reversal(&originals(rows)?))
+    }
+}
+
 /// A schema id, and its schema in the source and in the target.
 type Difference = (String, Option<String>, Option<String>);
 
@@ -63,9 +83,10 @@ type Difference = (String, Option<String>, Option<String>);
 #[pyclass(frozen, module = "headwater._headwater")]
 pub(crate) struct SchemaComparison {
     topic: String,
+    to: String,
     registries: Owned<[Option<Schemas>; 2]>,
-    /// The ids that mean the same in both.
-    equal: Mutex<BTreeSet<SchemaId>>,
+    /// The ids that mean the same in both, with their subjects in the source.
+    equal: Mutex<BTreeSet<(String, SchemaId)>>,
 }
 
 #[pymethods]
@@ -73,6 +94,7 @@ impl SchemaComparison {
     #[new]
     fn new<'py>(
         topic: String,
+        to: String,
         source: (Bound<'py, PyAny>, Bound<'py, PyAny>),
         target: (Bound<'py, PyAny>, Bound<'py, PyAny>),
     ) -> PyResult<SchemaComparison> {
@@ -81,7 +103,7 @@ impl SchemaComparison {
             read.origin(&cluster)?.registry(cluster.py(), read.schema_registry.as_ref())
         };
         let registries = Owned::new([open(source)?, open(target)?]);
-        Ok(SchemaComparison { topic, registries, equal: Mutex::default() })
+        Ok(SchemaComparison { topic, to, registries, equal: Mutex::default() })
     }
 
     fn first_difference(&self, py: Python<'_>, rows: &TableRows) -> PyResult<Option<Difference>> {
@@ -99,7 +121,7 @@ impl SchemaComparison {
         [source, target]: &[Option<Schemas>; 2],
     ) -> Result<Option<Difference>, RegistryFailure> {
         for (subject, id) in records.schema_ids(&self.topic, source.as_ref())? {
-            if self.equal.lock().contains(&id) {
+            if self.equal.lock().contains(&(subject.clone(), id)) {
                 continue;
             }
             let text_in = |registry: &Option<Schemas>, subject: &str| match registry {
@@ -107,12 +129,12 @@ impl SchemaComparison {
                 None => Ok(None),
             };
             let here = text_in(source, &subject)?;
-            // The target is another topic, which is taken to be in the default context.
-            let there = text_in(target, "")?;
-            if here != there {
+            // The consumers of the target ask with its own subject, which chooses the context of the id.
+            let there = text_in(target, &subject.replacen(self.topic.as_str(), &self.to, 1))?;
+            if here != there || here.is_none() {
                 return Ok(Some((id.to_string(), here, there)));
             }
-            self.equal.lock().insert(id);
+            self.equal.lock().insert((subject, id));
         }
         Ok(None)
     }

@@ -69,7 +69,7 @@ impl Plan {
         is_exact: bool,
     ) -> PyResult<Plan> {
         let table = if is_exact { Table::new } else { Table::recognizing };
-        Plan::create(topic, cluster, options, needs, is_exact, table)
+        Plan::open(topic, cluster, options, needs, is_exact, is_exact, table)
     }
 
     #[getter]
@@ -198,6 +198,15 @@ impl Plan {
         found.map_err(|reason| ScanError::from(DecodeError::Registry(reason)).into_py_err(py))
     }
 
+    #[pyo3(signature = (*, reads=true))]
+    fn check_filter(&self, py: Python<'_>, reads: bool) -> PyResult<()> {
+        let Some(selector) = &self.table.records().plan().selector else { return Ok(()) };
+        if reads {
+            self.run(py, |table| table.records().find_filter_fields())?;
+        }
+        selector.search().unseen_field().map_or(Ok(()), |problem| Err(misuse(py, &problem)))
+    }
+
     fn overtaken_partitions(&self, py: Python<'_>) -> PyResult<Vec<i32>> {
         self.run(py, |table| table.records().overtaken_partitions())
     }
@@ -310,18 +319,33 @@ impl Plan {
         pinned: &str,
     ) -> PyResult<Plan> {
         let table = |records, options| Table::from_pinned(&records, options, pinned);
-        Plan::create(topic, cluster, options, None, is_exact, table)
+        Plan::open(topic, cluster, options, None, is_exact, is_exact, table)
     }
 }
 
 impl Plan {
-    /// Checks the options, and creates a plan with the table that `table` makes of them.
+    /// Creates the plan of an export.
     pub(super) fn create<'py>(
         topic: &str,
         cluster: &Bound<'py, PyAny>,
         options: &Bound<'py, PyAny>,
         needs: Option<&str>,
         is_exact: bool,
+        table: impl FnOnce(Records, TableOptions) -> Result<Table, ScanError>,
+    ) -> PyResult<Plan> {
+        Plan::open(topic, cluster, options, needs, is_exact, true, table)
+    }
+
+    /// Checks the options, and creates a plan with the table that `table` makes of them.
+    ///
+    /// A plan that `is_complete` does not skip the values that its filter cannot read.
+    fn open<'py>(
+        topic: &str,
+        cluster: &Bound<'py, PyAny>,
+        options: &Bound<'py, PyAny>,
+        needs: Option<&str>,
+        is_exact: bool,
+        is_complete: bool,
         table: impl FnOnce(Records, TableOptions) -> Result<Table, ScanError>,
     ) -> PyResult<Plan> {
         let py = cluster.py();
@@ -332,7 +356,8 @@ impl Plan {
 
         let mut columns = read.table(!is_exact, |given| origin.registry(py, given))?;
         columns.decoding.limit = origin.limit();
-        scan.selector = read.selector(&columns, &origin)?;
+        let selector = read.selector(&columns, &origin)?;
+        scan.selector = selector.map(|own| if is_complete { own.complete(read.bad_rows) } else { own });
         if !is_exact {
             columns = columns.with_event_fields();
         }
