@@ -80,7 +80,8 @@ class Checkpoint:
     @staticmethod
     def from_json(stored: dict[str, Any]) -> Checkpoint:
         if stored["format"] != _FORMAT:
-            raise MisuseError("a newer version of Headwater has begun this copy", hint="continue it with that version")
+            problem = f"a newer version of Headwater has begun this copy, in format {stored['format']}"
+            raise MisuseError(problem, hint="continue it with that version")
         partitions = stored["partitions"]
         last_records = {at: last for at, _, _, last in partitions if last}
         return Checkpoint(

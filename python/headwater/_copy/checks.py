@@ -29,11 +29,6 @@ def settings_of(admin: Admin, topic: str) -> dict[str, str]:
     return {name: setting.value for name, setting in settings.items() if setting.value is not None}
 
 
-def keeps_all_records(admin: Admin, topic: str) -> bool:
-    settings = settings_of(admin, topic)
-    return settings.get("cleanup.policy") == "delete" and settings.get("retention.ms") == "-1"
-
-
 class Timestamps:
     """Checks that a topic with these settings keeps the timestamps of the records, and the records too."""
 
@@ -94,20 +89,47 @@ def check_size(
                 )
 
 
-def check_schemas(registries: SchemaComparison, rows: TableRows) -> None:
-    difference = registries.first_difference(rows)
-    if difference is None:
-        return
-    schema_id, in_source, in_target = difference
+class Schemas:
+    """Checks that the schema ids of the records mean the same for the consumers of the target.
+
+    Even one registry can differ in that, because each of its contexts has its own ids. That is all that can go wrong if
+    the topics `share_registry`, so there an id need not be known or readable.
+    """
+
+    def __init__(self, registries: SchemaComparison, *, share_registry: bool) -> None:
+        self._registries: SchemaComparison | None = registries
+        self._share_registry = share_registry
+
+    def check(self, rows: TableRows) -> None:
+        if self._registries is None:
+            return
+        try:
+            difference = self._registries.first_difference(rows)
+        except AuthorizationError:
+            if not self._share_registry:
+                raise
+            self._registries = None
+            return
+        if difference is None:
+            return
+        schema_id, in_source, in_target = difference
+        if in_source is not None or not self._share_registry:
+            raise _different_schemas(schema_id, in_source, in_target)
+        self._registries = None
+
+
+def _different_schemas(schema_id: str, in_source: str | None, in_target: str | None) -> MisuseError:
     if in_source is None:
-        raise MisuseError(
-            f"the records have the schema id {schema_id}, which only the target's registry knows, so it may mean "
-            "another schema there",
-            hint="name the registry of the source with `schema_registry`",
-            arguments={"schema_registry": None},
+        knows = "neither registry" if in_target is None else "only the target's registry"
+        return MisuseError(
+            f"the records have the schema id {schema_id}, which {knows} knows, so it may mean another schema in the "
+            "target",
+            hint="name the registry of the source with `schema_registry`; if the bytes only look like a schema id, "
+            "pass `ignore_schemas`",
+            arguments={"schema_registry": None, "ignore_schemas": None},
         )
     meaning = "does not exist" if in_target is None else "is another schema"
-    raise MisuseError(
+    return MisuseError(
         f"the schema id {schema_id} of the records {meaning} in the target's registry",
         hint="if the target's consumers use another registry, set its `schema.registry.url` in `config`; otherwise "
         "`headwater clone` copies topics with their schemas, and `scan` with `send_arrow` encodes the rows again",

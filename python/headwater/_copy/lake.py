@@ -18,8 +18,9 @@ import pyarrow.compute as pc
 from headwater._clients.read_options import ReadOptions
 from headwater._clients.types import Offsets
 from headwater._copy.checkpoints import Checkpoint
+from headwater._copy.last_records import records_from_end, with_counted_bounds
 from headwater._copy.sources import COLUMNS, Step, may_end_too_early, raw_plan
-from headwater._display import status_line
+from headwater._display import notebook, status_line
 from headwater._headwater import Loss, TableRows, selected_records
 from headwater._runtime.checkpoints import accept
 from headwater._sources.names import DECODED, RAW, TOMBSTONE
@@ -61,9 +62,15 @@ class LakeRecords:
         return self._location
 
     def pin(self, checkpoint: Checkpoint | None) -> Checkpoint:
-        options = checkpoint.applied_to(self._options) if checkpoint else self._options
         # A value that does not fit the columns is as good as any other.
-        options = replace(options, lake=self._location, filter=None, bad_rows="column")
+        options = replace(self._options, lake=self._location, filter=None, bad_rows="column")
+        if checkpoint:
+            options = checkpoint.applied_to(options)
+        elif records_from_end(self._raw):
+            with notebook.quiet():
+                whole = open_table_source(self._topic, self._cluster, replace(options, start=None, end=None))
+                held = {at: (0, end) for at, end in whole.end_offsets().items()}
+                options = with_counted_bounds(options, self._raw, held, self._places)
         source = open_table_source(self._topic, self._cluster, options, for_copy=True)
         names = self._names(source)
         self._blocks.clear()
@@ -78,6 +85,7 @@ class LakeRecords:
             blocks.sort()
         if checkpoint:
             return checkpoint
+        self._raw.check_filter(reads=False)
         if not count and source.lacks_beginning and may_end_too_early(self._raw):
             problem = f"the range ends before the first records that `{self._location}` and its topic have"
             accept([Loss("deleted", problem)], options.on_data_loss)
@@ -85,6 +93,12 @@ class LakeRecords:
         ends = {at: self._ends.get(at, read[at]) for at in source.pin()}
         starts = ends | {at: blocks[0].first_offset for at, blocks in self._blocks.items()}
         return Checkpoint.first(Offsets(starts, read.topic_id), Offsets(ends, read.topic_id), self._raw.times)
+
+    def _places(self, options: ReadOptions) -> Iterator[TableRows]:
+        source = open_table_source(self._topic, self._cluster, options)
+        names = [source.record.partition, source.record.offset]
+        for batch in source.narrow(names).batches():
+            yield TableRows(pa.record_batch(batch).select(names).rename_columns(["partition", "offset"]))
 
     def _names(self, source: TableSource) -> dict[str, str]:
         """Returns the table's name of each column of a raw scan."""

@@ -5,22 +5,21 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing
 from dataclasses import replace
-from functools import partial
 from os import PathLike
 from typing import Any, Literal
 
 from headwater._arguments.mistakes import explained
-from headwater._clients.read_options import ReadOptions
+from headwater._clients.read_options import ReadOptions, check_on_unknown_order
 from headwater._clients.types import ClusterLike, ClusterOrFiles, Position
 from headwater._copy import checkpoints
 from headwater._copy.checkpoints import Checkpoint
-from headwater._copy.checks import Check, Timestamps, check_schemas, check_size, settings_of
-from headwater._copy.merging import merged
+from headwater._copy.checks import Check, Schemas, Timestamps, check_size, settings_of
+from headwater._copy.merging import check_key_order, merged
 from headwater._copy.progress import CopyProgress
 from headwater._copy.sources import Records, Step, TopicRecords, raw_plan
 from headwater._copy.writer import Writer, open_producer
 from headwater._display import notebook, status_line
-from headwater._headwater import SchemaComparison, is_backup, pinned
+from headwater._headwater import FieldFilter, SchemaComparison, has_registry_url, pinned
 from headwater._process.extras import require
 from headwater._runtime.clients import Clients
 from headwater._runtime.topics import ensure_topic
@@ -41,12 +40,14 @@ def copy(
     end: Position | None = None,
     filter: str | None = None,
     partitioner: Literal["murmur2_random", "consistent_random"] | None = None,
+    on_unknown_order: Literal["fail", "warn"] = "fail",
     new_timestamps: bool = False,
     source: ClusterOrFiles | None = None,
     lake: str | PathLike[str] | None = None,
     catalog: Any = None,
     storage_options: Mapping[str, Any] | None = None,
     schema_registry: str | Mapping[str, Any] | None = None,
+    ignore_schemas: bool = False,
     on_data_loss: Literal["fail", "warn"] = "fail",
     source_config: Mapping[str, Any] | None = None,
     config: Mapping[str, Any] | None = None,
@@ -63,10 +64,13 @@ def copy(
 
     Args:
         cluster: the Kafka cluster of `to`. If that topic does not exist, it gets as many partitions as the source.
-        start, end, filter: the records to copy, as in `scan`.
+        start, end, filter: the records to copy, as in `scan`. But -5 counts the last records of each partition, and a
+            value that `filter` cannot read is an error, unless its field has a `?`.
         partitioner: chooses the partitions by key: "murmur2_random" as Java and Headwater do, or "consistent_random" as
             librdkafka and confluent-kafka do. The source's partitions are then merged by timestamp. Default: each
             record keeps its partition.
+        on_unknown_order: "warn" continues if a key is in several partitions, and merging them puts one of its records
+            before an older one.
         new_timestamps: give the records the current time.
         source: where `topic` is: another cluster, a backup, or the data directory of a stopped broker as a `Path`.
             Default: `cluster`.
@@ -74,6 +78,7 @@ def copy(
         storage_options: the settings of the object store of the lake or the backup.
         schema_registry: the source's registry, as in `scan`. The target's is `schema.registry.url` in `config`, or else
             its topic `_schemas`.
+        ignore_schemas: do not check that the schema ids of the records mean the same in the target.
         on_data_loss: "warn" copies the rest of a range that the source no longer has completely.
         source_config, config: the connection settings of `source` and of `cluster`. `config` also takes
             `compression.type`.
@@ -91,12 +96,12 @@ def copy(
     if partitioner not in (None, *_PARTITIONERS):
         problem = f"`partitioner` expects `murmur2_random` or `consistent_random`, got {partitioner!r}"
         raise MisuseError(problem, hint="they are those of Java and of librdkafka", arguments={"partitioner": None})
+    check_on_unknown_order(on_unknown_order)
     if source is None and source_config:
         raise MisuseError("`source_config` needs `source`", arguments={"source_config": None, "source": None})
     display = status_line.Display(f"{topic} to {to}", progress)
     target = Clients(cluster, config)
     origin: Any = cluster if source is None else source
-    are_files = isinstance(origin, PathLike) or is_backup(origin)
     reader = target if source is None else Clients(origin, source_config)
     origin = pinned(origin, storage_options)
     options = ReadOptions(
@@ -115,7 +120,7 @@ def copy(
     with ExitStack() as stack:
         stack.enter_context(notebook.quiet(only_progress=True))
         admin = stack.enter_context(target.admin())
-        records = stack.enter_context(closing(_open(topic, origin, options, None if are_files else reader)))
+        records = stack.enter_context(closing(_open(topic, origin, options)))
         # Only a copy whose range exists creates its target.
         first = None
         if to not in admin.list_topics(internal=True):
@@ -124,7 +129,9 @@ def copy(
         described = admin.describe_topic(to)
         settings = settings_of(admin, to)
 
-        what = (topic, records.identity, asked.offset_limits, asked.times, filter or None)
+        # Without their `?`, so that a copy that has stopped at a value that is not JSON continues with one.
+        conditions = FieldFilter(filter).conditions if filter and filter.strip() else None
+        what = (topic, records.identity, asked.offset_limits, asked.times, conditions)
         name = checkpoints.name_of(*what, to, described.topic_id, partitioner)
         producer = stack.enter_context(open_producer(target, name, partitioner or _PARTITIONERS[0], settings))
         unfinished = checkpoints.load(target, admin, name)
@@ -136,13 +143,19 @@ def copy(
             _check_partitions(topic, len(checkpoint.end), to, partitions)
 
         checks: list[Check] = [] if new_timestamps else [Timestamps(to, settings).check]
-        if source is not None:
-            registries = SchemaComparison(topic, (origin, options), (cluster, ReadOptions(config=target.connection)))
-            checks.append(partial(check_schemas, registries))
+        if not ignore_schemas:
+            of_target = ReadOptions(config=target.connection)
+            share_registry = source is None and not (schema_registry and has_registry_url(cluster, target.connection))
+            registries = SchemaComparison(
+                topic, to, (origin, options), (cluster, options if share_registry else of_target)
+            )
+            checks.append(Schemas(registries, share_registry=share_registry).check)
         check_size(to, settings, partitions, partitioner, (step.rows for step in records.steps() if step.rows))
         keeps_partitions = partitioner is None and len(checkpoint.end) <= partitions
         writer = Writer(producer, name, to, keeps_partitions=keeps_partitions, keeps_timestamps=not new_timestamps)
         is_merged = not keeps_partitions and len(checkpoint.end) > 1
+        if is_merged and not unfinished:
+            check_key_order(topic, records, len(checkpoint.end), on_unknown_order)
         steps = merged(records.steps_by_partition()) if is_merged else records.steps()
         return _transfer(_checked(records, steps, checks), writer, checkpoint, display)
 
@@ -180,11 +193,11 @@ def _transfer(
     return replace(report, lag=0)
 
 
-def _open(topic: str, cluster: Any, options: ReadOptions, clients: Clients | None) -> Records:
+def _open(topic: str, cluster: Any, options: ReadOptions) -> Records:
     if options.lake is None:
         if options.catalog is not None:
             raise MisuseError("`catalog` needs `lake`", arguments={"catalog": None, "lake": None})
-        return TopicRecords(topic, cluster, options, clients)
+        return TopicRecords(topic, cluster, options)
     require("pyarrow", "lake")
     from headwater._copy.lake import LakeRecords
 

@@ -9,10 +9,9 @@ from typing import Any, NamedTuple, Protocol
 from headwater._clients.read_options import ReadOptions
 from headwater._clients.types import Offsets
 from headwater._copy.checkpoints import Checkpoint
-from headwater._copy.checks import keeps_all_records
+from headwater._copy.last_records import records_from_end, with_counted_bounds
 from headwater._headwater import Loss, Plan, TableRows, span_of_records
 from headwater._runtime.checkpoints import accept
-from headwater._runtime.clients import Clients
 from headwater._sources.source import warn_of_missing_records
 
 COLUMNS = ("key", "value", "partition", "offset", "timestamp", "headers")
@@ -61,7 +60,9 @@ class Records(Protocol):
 
 def raw_plan(topic: str, cluster: Any, options: ReadOptions) -> Plan:
     """Checks the options, and returns their records with the `COLUMNS`. Reads nothing yet."""
-    raw = replace(options, value_format="bytes", columns=COLUMNS, lake=None, catalog=None)
+    # Only a filter decodes records.
+    registry = options.schema_registry if options.filter else None
+    raw = replace(options, value_format="bytes", columns=COLUMNS, lake=None, catalog=None, schema_registry=registry)
     return Plan(topic, cluster, raw, is_exact=True)
 
 
@@ -72,15 +73,15 @@ def may_end_too_early(plan: Plan) -> bool:
 
 
 class TopicRecords:
-    """A topic of a cluster, of a backup or of a stopped broker. `clients` are those of a running cluster."""
+    """A topic of a cluster, of a backup or of a stopped broker."""
 
-    def __init__(self, topic: str, cluster: Any, options: ReadOptions, clients: Clients | None) -> None:
+    def __init__(self, topic: str, cluster: Any, options: ReadOptions) -> None:
         self._topic = topic
         self._cluster = cluster
         self._options = options
-        self._clients = clients
         self._plan = raw_plan(topic, cluster, options)
-        self._held = raw_plan(topic, cluster, replace(options, start=None, end=None)).start_offsets
+        self._whole = raw_plan(topic, cluster, replace(options, start=None, end=None))
+        self._held = self._whole.start_offsets
 
     @property
     def identity(self) -> object:
@@ -95,10 +96,15 @@ class TopicRecords:
         return checkpoint
 
     def _first_checkpoint(self) -> Checkpoint:
+        if records_from_end(self._plan):
+            warn_of_missing_records(self._whole)
+            counted = with_counted_bounds(self._options, self._plan, self._whole.ranges, self._places)
+            self._plan = raw_plan(self._topic, self._cluster, counted)
         plan = self._plan
         warn_of_missing_records(plan)
         if not plan.losses:
-            accept(self._deleted_by_hand() or self._deleted_before_end(), self._options.on_data_loss)
+            accept(self._deleted_after_start() or self._deleted_before_end(), self._options.on_data_loss)
+        plan.check_filter()
         ranges = plan.ranges
         read = plan.end_offsets
         last_records = {at: last for at, last in read.last_records.items() if read[at] == ranges[at][1]}
@@ -106,18 +112,19 @@ class TopicRecords:
         end = Offsets({at: end for at, (_, end) in ranges.items()}, read.topic_id, last_records)
         return Checkpoint.first(start, end, plan.times)
 
-    def _deleted_by_hand(self) -> list[Loss]:
-        """Finds the partitions that have lost their beginning without a retention, and begin after the start time.
+    def _places(self, options: ReadOptions) -> Iterator[TableRows]:
+        yield from raw_plan(self._topic, self._cluster, options).select(["partition", "offset"]).batches()
 
-        A scan takes such a topic as it is now. For a copy, the deleted records are what the user may be looking for.
+    def _deleted_after_start(self) -> list[Loss]:
+        """Finds the partitions that have lost their beginning, and whose first record is later than the start time.
+
+        A scan trusts the retention to have kept such a range. But Kafka does not say why records are gone: someone may
+        have deleted them, or the retention was shorter. For a copy, they are what the user may be looking for.
         """
         since, _ = self._plan.times
-        if self._clients is None or since is None or self._plan.offset_limits[0] is not None:
-            return []
         cut = {at: first for at, first in self._held.items() if first > 0}
-        with self._clients.admin() as admin:
-            if not cut or not keeps_all_records(admin, self._topic):
-                return []
+        if not cut or since is None or self._plan.offset_limits[0] not in (None, "earliest"):
+            return []
         later = raw_plan(self._topic, self._cluster, replace(self._options, start=f"@{since + 1}", end=None)).ranges
         return [
             Loss("deleted", f"{self._topic}-{at}: the offsets before {first} were deleted, and may be in the range")
