@@ -57,6 +57,7 @@ __all__ = [
     "FolderLock",
     "Formats",
     "Inference",
+    "KeyOrder",
     "InferredSchema",
     "Loss",
     "Migration",
@@ -1527,6 +1528,8 @@ class Plan:
         """Those of `key` and `headers` that no record has."""
     def has_key_schemas(self) -> bool:
         """Asks the registry whether it has the subject of the topic's keys."""
+    def check_filter(self, *, reads: bool = True) -> None:
+        """Raises a `MisuseError` if no record has a field of the filter. Without `reads`, only tested ones count."""
     def overtaken_partitions(self) -> list[int]:
         """Finds the compacted partitions whose later records may have replaced some of those of the plan."""
     def after(self, inference: Inference | None) -> Plan:
@@ -1789,9 +1792,18 @@ class SchemaCache:
 @final
 class SchemaComparison:
     """The registries of the source and the target of a copy. Each is given as a cluster and its options. Internal."""
-    def __new__(cls, topic: str, source: tuple[Any, ReadOptions], target: tuple[Any, ReadOptions]) -> Self: ...
+    def __new__(cls, topic: str, to: str, source: tuple[Any, ReadOptions], target: tuple[Any, ReadOptions]) -> Self: ...
     def first_difference(self, rows: TableRows) -> tuple[str, str | None, str | None] | None:
-        """Returns a schema id of these raw records that the registries disagree on, and its schema in each."""
+        """Returns a schema id of these raw records that the registries lack or disagree on, and its schema in each."""
+
+@final
+class KeyOrder:
+    """Finds a key whose raw records a merge of this many partitions would put into the wrong order. Internal."""
+    def __new__(cls, partitions: int) -> Self: ...
+    def is_at_risk(self, rows: TableRows) -> bool:
+        """Adds records of one partition. Returns whether timestamps decrease and keys fit no partitioner."""
+    def first_reversal(self, rows: TableRows) -> list[tuple[int, int]] | None:
+        """Adds merged records. Returns the partition and the offset of a record, and of a later but older one."""
 
 def span_of_records(rows: TableRows) -> tuple[int, int, int] | None:
     """Returns the partition of raw records, the offset after the last one, and the oldest timestamp in ms. Internal."""
@@ -1927,6 +1939,8 @@ class TableRows:
     def count_bad(self) -> int: ...
     def first_misfit(self) -> tuple[int, int, str] | None:
         """Returns the partition, offset and reason of the first row that was decoded, but does not fit its columns."""
+    def places_of_bad(self) -> list[tuple[int, int, int]]:
+        """Returns the partition, the offset and the timestamp in ms of each record that `split_bad` returns."""
     def json_texts(self, column: str) -> list[bytes | None]:
         """Returns the values of a column as JSON."""
     def has_lookalikes(self) -> bool:
@@ -1996,6 +2010,9 @@ class FieldFilter:
     @property
     def conditions(self) -> list[tuple[list[str], str, str, bool]]:
         """The path, the operator and the operand of each, and whether the operand has quotes."""
+    @property
+    def required_paths(self) -> list[list[str]]:
+        """The paths of the fields that have no `?`."""
     def matches(self, keys: Sequence[bytes | None], values: Sequence[bytes | None]) -> list[bool]:
         """Tests records whose keys and values are JSON or plain text."""
 
