@@ -15,6 +15,7 @@ import pytest
 from headwater._headwater import TableColumns
 from headwater._sources.order import Truncation
 from headwater.errors import StorageError
+from headwater.lake._state.dead_letters import Span
 from headwater.lake._state.partitioning import Level, Partitioning
 from headwater.lake._state.reading import External, Reading
 from headwater.lake._state.rules import Rules
@@ -25,7 +26,7 @@ from support import REPOSITORY
 PAGE = (REPOSITORY / "tools/docs/contributing/export-format.md").read_text(encoding="utf-8")
 # The fields whose keys are data, or that another section describes.
 OPEN_FIELDS = {"offsets", "last_records", "declared", "time_types", "content", "inferred", "staged", "state"}
-OPTIONAL_FIELDS = {"group", "originals", "filter", "rules"}
+OPTIONAL_FIELDS = {"group", "dead_letters", "originals", "filter", "rules"}
 GROUPS = ["position", "reading", "schema", "partitioning", "current_state"]
 STATE = State(
     topic="orders",
@@ -63,6 +64,7 @@ STATE = State(
     flaws=frozenset(Flaw),
     first_offsets={0: 3},
     group="lake",
+    dead_letters=(Span(0, 1, 2, 3, 4),),
     current=Current((Truncation(0, 1, 2, 3),), has_key_schemas=True),
 )
 

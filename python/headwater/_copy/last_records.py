@@ -24,7 +24,7 @@ def records_from_end(asked: Plan) -> int:
 
 
 def with_counted_bounds(options: ReadOptions, asked: Plan, held: Ranges, read: Read) -> ReadOptions:
-    """Returns the options of the plan `asked` with offsets in place of its counts. The source has the offsets `held`."""
+    """Returns the options of `asked` with offsets in place of its counts. The source has the offsets `held`."""
     found = _last_offsets(records_from_end(asked), replace(options, filter=None), held, read)
     ends = {at: end for at, (_, end) in held.items()}
 

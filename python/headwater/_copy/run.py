@@ -144,12 +144,7 @@ def copy(
 
         checks: list[Check] = [] if new_timestamps else [Timestamps(to, settings).check]
         if not ignore_schemas:
-            of_target = ReadOptions(config=target.connection)
-            share_registry = source is None and not (schema_registry and has_registry_url(cluster, target.connection))
-            registries = SchemaComparison(
-                topic, to, (origin, options), (cluster, options if share_registry else of_target)
-            )
-            checks.append(Schemas(registries, share_registry=share_registry).check)
+            checks.append(_schema_check(topic, to, (origin, options), target, is_own_cluster=source is None))
         check_size(to, settings, partitions, partitioner, (step.rows for step in records.steps() if step.rows))
         keeps_partitions = partitioner is None and len(checkpoint.end) <= partitions
         writer = Writer(producer, name, to, keeps_partitions=keeps_partitions, keeps_timestamps=not new_timestamps)
@@ -158,6 +153,17 @@ def copy(
             check_key_order(topic, records, len(checkpoint.end), on_unknown_order)
         steps = merged(records.steps_by_partition()) if is_merged else records.steps()
         return _transfer(_checked(records, steps, checks), writer, checkpoint, display)
+
+
+def _schema_check(
+    topic: str, to: str, source: tuple[Any, ReadOptions], target: Clients, *, is_own_cluster: bool
+) -> Check:
+    _, options = source
+    names_two = options.schema_registry is not None and has_registry_url(target.cluster, target.connection)
+    share_registry = is_own_cluster and not names_two
+    of_target = options if share_registry else ReadOptions(config=target.connection)
+    registries = SchemaComparison(topic, to, source, (target.cluster, of_target))
+    return Schemas(registries, share_registry=share_registry).check
 
 
 def _checked(records: Records, steps: Iterator[Step], checks: list[Check]) -> Iterator[Step]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from datetime import date
+from itertools import starmap
 from typing import Any
 
 from headwater._headwater import ExportPlan, Migration, TableRows
@@ -18,6 +19,7 @@ from headwater.lake._records.column_warnings import warn_about_hidden_columns, w
 from headwater.lake._records.feed import Feed
 from headwater.lake._records.plans import fetching
 from headwater.lake._records.recognition import warn_if_decodable
+from headwater.lake._state.dead_letters import Span, covering
 from headwater.lake._state.rules import covers, field_paths
 from headwater.lake._state.state import State
 from headwater.lake._tables.data_files import Commit, committing
@@ -35,6 +37,8 @@ class Writer:
         self._feed = feed
         self._settings = settings
         self._send_dead_letters = send_dead_letters
+        # The dead letters of the current commit.
+        self._dead_letters: tuple[Span, ...] = ()
         self._has_reported_dead_letters = False
         self._has_reported_bytes = False
 
@@ -49,6 +53,7 @@ class Writer:
         elif changed and after.schema.inference and records.value_schema and records.value_schema.names:
             log.info("value schema: %s", records.value_schema)
 
+        self._dead_letters = ()
         encoding = self._settings.encoding
         has_dead_letters = self._feed.has_dead_letters
         if after.current:
@@ -65,10 +70,9 @@ class Writer:
             with committing(table, after, encoding, first_day) as commit:
                 for file in outdated:
                     commit.rewrite([file])
-                earlier = self.progress.dead_letters
                 batches = _batches(records, with_records=has_dead_letters or bool(after.reading.rules))
                 commit.append(self._good_rows(batches, records, after))
-                commit.dead_letters = self.progress.dead_letters - earlier
+                commit.dead_letters = self._dead_letters
         self._count(commit, before, after)
 
         warn_about_misfits(after, records, commit.bad_rows)
@@ -139,8 +143,10 @@ class Writer:
                 rows = with_leaks_marked(rows, state, has_dead_letters=self._feed.has_dead_letters)
             bad: list[Any] = []
             if self._send_dead_letters:
+                places = rows.places_of_bad()
                 rows, bad = rows.split_bad()
                 if bad:
+                    self._dead_letters = covering([*self._dead_letters, *starmap(Span.of, places)])
                     self._send_dead_letters([BadRecord(state.topic, *record) for record in bad])
             done = self.progress
             self.progress = replace(

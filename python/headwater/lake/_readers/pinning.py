@@ -32,6 +32,7 @@ from headwater.lake._records.bad_records import first_misfit, warn_about_bad_row
 from headwater.lake._records.columns import with_rules
 from headwater.lake._records.feed import Feed, overlap
 from headwater.lake._records.plans import Plans, ends_of
+from headwater.lake._state.dead_letters import Span
 from headwater.lake._state.rules import Rules
 from headwater.lake._state.state import Flaw, Position, State
 from headwater.lake._tables.stored_rows import report_missing
@@ -271,7 +272,11 @@ class _Pinning:
         if self._for_copy and state.reading.filter:
             self._lacks(f"the table `{name}` only has the records that match `{state.reading.filter}`")
         if self._for_copy and Flaw.DEAD_LETTERS in state.flaws:
-            self._lacks(f"the table `{name}` lacks the records that its export has sent to the dead letters")
+            problem = f"the table `{name}` lacks the records that its export has sent to the dead letters"
+            if not state.dead_letters:
+                self._lacks(problem)
+            elif span := next(filter(self._selects, state.dead_letters), None):
+                self._lacks(f"{problem}, such as offset {span.first_offset} of {state.topic}-{span.partition}")
         since, until = state.reading.times
         if since is not None and _has_all_offsets(state, files):
             # No late record was left out, so the head has all earlier ones.
@@ -286,6 +291,11 @@ class _Pinning:
             self._lacks(f"{problem}, and this scan lacks the other records", report)
         elif Flaw.SKIPPED_RECORDS in state.flaws and state.reading.times[0] is None:
             self._lacks(f"the table `{name}` does not have all records of its topic, and this scan lacks them too")
+
+    def _selects(self, span: Span) -> bool:
+        offsets = overlap(range(span.first_offset, span.last_offset + 1), self._selection.offsets(span.partition))
+        times = overlap(range(span.first_ms * 1000, span.last_ms * 1000 + 1), self._selection.microseconds)
+        return bool(offsets and times)
 
     def _missing(self, files: list[DataFile]) -> set[DataFile]:
         """Returns the files that someone has deleted. A file that was merged just now is not one of them."""

@@ -57,10 +57,11 @@ def first_misfit(records: ExportPlan, state: State) -> str | None:
 def naming_choices(records: ExportPlan, state: State) -> Iterator[None]:
     """Adds the choices of an export to the error with which the decoder stops at a bad record."""
     try:
-        yield
+        with naming_filter_choices(state):
+            yield
     except CorruptRecordError as error:
-        # A damaged batch names no argument, and the current state has its own choices.
-        if not error.arguments or "current_state" in error.arguments:
+        # A damaged batch names no argument, and the current state and the filter have their own choices.
+        if not error.arguments or {"current_state", "filter"} & {*error.arguments}:
             raise
         own = _error(error.message, records, state)
         # The decoder may suggest another format, schema or registry, before it names the choices of a scan.
@@ -69,6 +70,21 @@ def naming_choices(records: ExportPlan, state: State) -> Iterator[None]:
             advice = advice.rpartition("; ")[0]
         hint = f"{advice}; otherwise, {own.hint}" if advice else own.hint
         raise CorruptRecordError(own.message, error.code, hint=hint, arguments=error.arguments | _ARGUMENTS) from None
+
+
+@contextmanager
+def naming_filter_choices(state: State) -> Iterator[None]:
+    """Adds the choices of an export to the error about a value that its filter cannot read."""
+    try:
+        yield
+    except CorruptRecordError as error:
+        if "filter" not in error.arguments:
+            raise
+        choices = ["`dead_letters` sends such records to a topic"] if state.reading.has_fields else []
+        if not state.reading.leaves_out_fields:
+            choices.append('`bad_rows="column"` stores the record, although it may not match')
+        hint = "; ".join([*choices, f"for a new table: {error.hint}"])
+        raise CorruptRecordError(error.message, error.code, hint=hint, arguments=error.arguments | _ARGUMENTS) from None
 
 
 def without_values(problem: str) -> str:

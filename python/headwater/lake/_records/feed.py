@@ -14,6 +14,7 @@ from headwater._sources.names import ALL_FIELDS, SOURCE_TIME
 from headwater.errors import MisuseError, OffsetError
 from headwater.lake._messages import log, quoted
 from headwater.lake._records import columns
+from headwater.lake._records.bad_records import naming_filter_choices
 from headwater.lake._records.column_warnings import warn_about_mixed_meanings
 from headwater.lake._records.encoded_types import check_encoded_types
 from headwater.lake._records.plans import Plans, at_time, ends_of, fetching, pin
@@ -165,7 +166,10 @@ class Feed:
             last_records = records.end_offsets.last_records
         position = replace(state.position, offsets=state.offsets | ends_of(records), last_records=last_records)
 
-        with waiting("the inference of the columns, which reads all new records", after=6 * SLOW_SECONDS):
+        with (
+            waiting("the inference of the columns, which reads all new records", after=6 * SLOW_SECONDS),
+            naming_filter_choices(state),
+        ):
             records = with_ordering_columns(records, state)
             if not self.has_dead_letters:
                 records.prepare()
@@ -197,8 +201,8 @@ class Feed:
             if selected := set(columns.ERROR_COLUMNS).intersection(state.reading.columns or ()):
                 problem = f"`dead_letters` replaces the column `{min(selected)}`"
                 raise MisuseError(problem, arguments={"dead_letters": None})
-            # Bad records must be marked, so that they can be sent.
-            bad_rows = "column"
+            # Bad records must be marked, so that they can be sent. Among bytes, one that a filter cannot read is not.
+            bad_rows = "fail" if state.reading.filter and not state.reading.has_fields else "column"
         elif self.is_export and state.reading.leaves_out_fields:
             bad_rows = "fail"
         elif state.reading.rules and self.plans.given.bad_rows != "column":

@@ -34,7 +34,7 @@ class Rule(NamedTuple):
         """What one of its topics must have. Of a filter, these are its paths into the value, without positions."""
         if self.option != "filter":
             return set() if self.is_optional else {self.text}
-        fields = [filtered_field(path) for path, *_ in FieldFilter(self.text).conditions]
+        fields = [filtered_field(path) for path in FieldFilter(self.text).required_paths]
         return {".".join(names) for names in fields if names and names[0] != "__key"}
 
 

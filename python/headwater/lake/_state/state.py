@@ -16,6 +16,7 @@ from headwater._headwater import Inference, TableColumns
 from headwater._sources.names import RecordColumns
 from headwater._sources.order import Truncation
 from headwater.errors import HeadwaterError
+from headwater.lake._state.dead_letters import Span, covering
 from headwater.lake._state.document import Document, JsonObject, to_text
 from headwater.lake._state.earlier_formats import in_format
 from headwater.lake._state.partitioning import Folder, Partitioning, folder_name, free_folder_column
@@ -209,6 +210,8 @@ class State:
     first_offsets: dict[int, int] | None = field(default_factory=dict)
     # The group with which the table has last held the retention of its topic.
     group: str | None = None
+    # Where the dead letters were. With `Flaw.DEAD_LETTERS` but no span, they may have been anywhere.
+    dead_letters: tuple[Span, ...] = ()
 
     @property
     def offsets(self) -> dict[int, int]:
@@ -274,6 +277,11 @@ class State:
     def with_flaw(self, flaw: Flaw) -> State:
         return replace(self, flaws=self.flaws | {flaw})
 
+    def with_dead_letters(self, spans: Collection[Span]) -> State:
+        if not spans or (Flaw.DEAD_LETTERS in self.flaws and not self.dead_letters):
+            return self
+        return replace(self.with_flaw(Flaw.DEAD_LETTERS), dead_letters=covering([*self.dead_letters, *spans]))
+
     def after_rollback(self) -> State:
         """Returns the state from which a table continues after its topic was truncated or recreated."""
         if self.current:
@@ -305,6 +313,7 @@ class State:
         return State.from_json(Document.parse(text, "state"))
 
     def to_json(self) -> JsonObject:
+        added = {"group": self.group, "dead_letters": [span.to_json() for span in self.dead_letters]}
         return {
             "version": FORMAT_VERSION,
             "topic": self.topic,
@@ -315,7 +324,7 @@ class State:
             "partitioning": self.partitioning.to_json(),
             "flaws": sorted(flaw.value for flaw in self.flaws),
             "current_state": self.current.to_json() if self.current else None,
-        } | ({"group": self.group} if self.group else {})
+        } | {name: value for name, value in added.items() if value}
 
     @staticmethod
     def from_json(stored: Document) -> State:
@@ -324,6 +333,7 @@ class State:
             flaws = frozenset(map(Flaw, stored.array("flaws", str)))
         except ValueError:
             raise stored.invalid("flaws") from None
+        dead_letters = stored.groups("dead_letters") if "dead_letters" in stored.fields else []
         return State(
             topic=stored.value("topic", str),
             position=Position.from_json(stored.group("position")),
@@ -334,4 +344,5 @@ class State:
             current=None if stored.is_null("current_state") else Current.from_json(stored.group("current_state")),
             first_offsets=None if stored.is_null("first_offsets") else stored.by_partition("first_offsets", int),
             group=stored.added("group", str),
+            dead_letters=tuple(map(Span.from_json, dead_letters)),
         )

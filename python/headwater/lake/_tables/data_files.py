@@ -15,6 +15,7 @@ from headwater._headwater import RowGroups, TableFile, TableRows
 from headwater.errors import HeadwaterError, MisuseError, StorageError
 from headwater.lake._errors import ConflictError
 from headwater.lake._state.partitioning import Folder, FolderValue
+from headwater.lake._state.dead_letters import Span
 from headwater.lake._state.state import Flaw, State
 from headwater.lake._stores.scratch import Scratch, scratch_directory
 from headwater.lake._tables.folders import FolderValues, check_has_times, show_their_types
@@ -73,8 +74,8 @@ class Commit:
         self.expired_rows = 0
         # The number of new rows with a bad key or value.
         self.bad_rows = 0
-        # The number of records that went to the dead letters instead.
-        self.dead_letters = 0
+        # The records that went to the dead letters instead.
+        self.dead_letters: tuple[Span, ...] = ()
         self._has_lookalikes = Flaw.LOOKALIKES in state.flaws
         self._file_bytes_max = SMALL_BYTES_MAX if state.current else FILE_BYTES_MAX
         self._first_day = first_day
@@ -150,8 +151,7 @@ class Commit:
             state = state.with_flaw(Flaw.DELETED_ROWS)
         if self.bad_rows:
             state = state.with_flaw(Flaw.BAD_ROWS)
-        if self.dead_letters:
-            state = state.with_flaw(Flaw.DEAD_LETTERS)
+        state = state.with_dead_letters(self.dead_letters)
         if self._has_lookalikes:
             state = state.with_flaw(Flaw.LOOKALIKES)
         return state
