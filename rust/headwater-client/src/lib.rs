@@ -48,8 +48,8 @@ pub use config::{
     ShareConsumerConfig,
 };
 pub use consumer::{
-    Consumer, DecodeStop, FetchedPartition, FirstOffsets, PollLimits, Polled, ReadAhead, RebalanceEvent,
-    RebalanceKind, RecordCursor, RecordFormat,
+    Consumer, DecodeStop, EndOffsets, FetchedPartition, FirstOffsets, PollLimits, Polled, ReadAhead,
+    RebalanceEvent, RebalanceKind, RecordCursor, RecordFormat,
 };
 pub use error::{Blocked, ClientError, ProduceError, TooLarge, UnreachableBroker, WrongCluster};
 pub use headwater_mirror::Origin;

@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 
-use headwater_broker::config::settings_without_file;
+use headwater_broker::config::settings_in_process;
 use headwater_broker::{BrokerConfig, ConfigError};
 use headwater_env::Env;
 use headwater_env::net::PortOpener;
@@ -48,7 +48,7 @@ impl fmt::Debug for Broker {
 impl Broker {
     /// Prepares a broker with a new data directory, which is removed when the broker stops.
     pub fn temporary() -> Builder {
-        Builder { data_dir: None, settings: settings_without_file(), topics: Vec::new() }
+        Builder { data_dir: None, settings: settings_in_process(), topics: Vec::new() }
     }
 
     /// Prepares a broker that keeps its data in `data_dir`, and continues with the data that is there. A new directory

@@ -63,7 +63,7 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::int("group.consumer.session.timeout.ms", "45000", "The default for the group setting `consumer.session.timeout.ms`.").at_least(1),
     Key::int("group.coordinator.cached.buffer.max.bytes", "1048588", "The largest write buffer that Kafka's group coordinator keeps, in bytes.").at_least(524_288).ignored().dynamic(),
     Key::list("group.coordinator.rebalance.protocols", "classic,consumer,share", "Without `consumer` in this list, the broker rejects clients with `group.protocol=consumer`. The other elements have no effect: classic and share groups are always available, and streams groups never.").valid(Valid::ListOf(&["classic", "consumer", "share", "streams"])),
-    Key::int("group.initial.rebalance.delay.ms", "3000", "How long the first rebalance of an empty group waits for more members, in milliseconds. A broker started without a configuration file uses 200. With less, consumers of kafka-python 3.0 can get stuck."),
+    Key::int("group.initial.rebalance.delay.ms", "3000", "How long the first rebalance of an empty group waits for more members, in milliseconds. A broker started without a configuration file uses 200. With less, consumers of kafka-python 3.0 can get stuck. A Headwater consumer that joins alone skips a delay of up to 200."),
     Key::int("group.max.session.timeout.ms", "1800000", "The longest session timeout that a group member can request, in milliseconds."),
     Key::int("group.max.size", MAX_INT, "The largest number of members in a classic group.").at_least(1),
     Key::int("group.min.session.timeout.ms", "6000", "The shortest session timeout that a group member can request, in milliseconds."),

@@ -29,7 +29,7 @@ pub use key::{ConfigError, Effect, Key, Kind, Restriction, Unit, Update, Valid};
 pub(crate) use key::{OffsetReset, elements};
 pub use layers::{Layers, Resolved, Source, Synonym, Values};
 pub use listener::{Listener, PLAINTEXT, is_loopback};
-pub use properties::{BrokerConfig, settings_without_file};
+pub use properties::{BrokerConfig, settings_in_process, settings_without_file};
 pub use reference::reference_page;
 pub(crate) use topic_config::{TopicCompression, TopicSettings, check_topic_configs, is_internal};
 

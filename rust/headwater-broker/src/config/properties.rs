@@ -55,6 +55,15 @@ pub fn settings_without_file() -> Vec<(String, String)> {
     vec![("group.initial.rebalance.delay.ms".to_owned(), "200".to_owned())]
 }
 
+/// Returns the settings of a broker inside a program, where they differ from the defaults.
+///
+/// The first group or transaction waits while its internal topic is created, and more partitions only help to spread
+/// coordinators over many nodes. An existing topic keeps its partitions.
+pub fn settings_in_process() -> Vec<(String, String)> {
+    let topics = ["offsets.topic.num.partitions", "transaction.state.log.num.partitions"];
+    settings_without_file().into_iter().chain(topics.map(|key| (key.to_owned(), "1".to_owned()))).collect()
+}
+
 impl BrokerConfig {
     /// Creates a configuration with default values, its data in `data_dir`, and one plaintext listener on a free port
     /// of 127.0.0.1.

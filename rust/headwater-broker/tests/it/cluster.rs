@@ -7,6 +7,7 @@ mod copied_directories;
 mod deleted_topics;
 mod failing_disks;
 mod folder_names;
+mod group_starts;
 mod health;
 mod held_files;
 mod lagging_replicas;

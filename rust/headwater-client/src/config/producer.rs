@@ -150,6 +150,15 @@ impl ProducerConfig {
         Ok(())
     }
 
+    /// Returns the most bytes of a batch with one record before compression, and the setting that limits them.
+    pub fn record_limit(&self) -> (usize, &'static str) {
+        if self.buffer_memory < self.max_request_size {
+            (self.buffer_memory, "buffer.memory")
+        } else {
+            (self.max_request_size, "max.request.size")
+        }
+    }
+
     /// Returns the maximum size of a batch in bytes.
     pub(crate) fn batch_limit(&self) -> usize {
         self.headwater_batch_size_max.min(self.max_request_size).max(self.batch_size)

@@ -56,12 +56,14 @@ pub(super) enum Checksums {
 pub(super) struct PollBudget {
     pub(super) records: usize,
     pub(super) bytes: usize,
+    /// Batches that begin at or after this offset stay for a later poll.
+    pub(super) end: i64,
 }
 
 impl PollBudget {
     /// Returns the limits of one poll, but at least one record and one byte.
     pub(super) fn of(limits: PollLimits) -> Self {
-        Self { records: limits.records.max(1), bytes: limits.bytes.max(1) }
+        Self { records: limits.records.max(1), bytes: limits.bytes.max(1), end: i64::MAX }
     }
 }
 
@@ -119,6 +121,11 @@ impl FetchBuffer {
                 self.filter.hides(&view).map_err(|error| corrupt(partition, &header, &error))?;
                 self.position += header.size();
                 continue;
+            }
+            if header.base_offset >= budget.end {
+                // Compaction may have removed the last records before the end.
+                taken.next_offset = taken.next_offset.max(budget.end);
+                break;
             }
             let before = self.filter.clone();
             let visible = match self.examine(&view, taken.next_offset, checksums, start.is_none()) {

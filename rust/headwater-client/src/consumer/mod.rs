@@ -47,7 +47,7 @@ use partition::Position;
 pub use polled::{PollLimits, Polled, RebalanceEvent, RebalanceKind};
 pub use read_ahead::{DecodeStop, FirstOffsets, ReadAhead, RecordFormat};
 use shared::Shared;
-use state::{CommitView, Pattern, Subscription};
+use state::{CommitView, Pattern, Selection, Subscription};
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -58,6 +58,9 @@ use crate::error::ClientError;
 use crate::metadata::Scope;
 use crate::net::Bootstrap;
 use crate::offsets::{self, Committer, GroupMetadata, OffsetAndMetadata};
+
+/// The offset at which to stop reading each partition.
+pub type EndOffsets = BTreeMap<TopicPartition, i64>;
 
 /// Reads partitions. Cheap to clone; all clones share one consumer. Only one thread may poll; all other calls may come
 /// from any thread.
@@ -287,19 +290,19 @@ impl Consumer {
     pub fn try_poll(&self, limits: PollLimits) -> Result<Polled, ClientError> {
         self.open()?;
         self.shared().state().begin_poll(self.client().env().now());
-        Ok(self.take(limits, None)?.unwrap_or_default())
+        Ok(self.take(limits, Selection::All)?.unwrap_or_default())
     }
 
-    fn take(&self, limits: PollLimits, only: Option<&TopicPartition>) -> Result<Option<Polled>, ClientError> {
+    fn take(&self, limits: PollLimits, selection: Selection<'_>) -> Result<Option<Polled>, ClientError> {
         let shared = self.shared();
-        let checksums = match (shared.config.check_crcs, only) {
+        let checksums = match (shared.config.check_crcs, selection) {
             (false, _) => Checksums::Ignored,
-            (true, None) => Checksums::Verified,
-            (true, Some(_)) => Checksums::LeftToReader,
+            (true, Selection::All | Selection::Before(_)) => Checksums::Verified,
+            (true, Selection::Partition(_)) => Checksums::LeftToReader,
         };
         let mut state = shared.state();
         let queued = state.queued_bytes();
-        let taken = state.take(limits, only, checksums);
+        let taken = state.take(limits, selection, checksums);
         // Data without visible records, such as aborted transactions, frees space as well.
         if state.queued_bytes() < queued || matches!(taken, Ok(Some(Polled { loss: Some(_), .. }))) {
             shared.wake_fetcher.notify_one();
@@ -310,7 +313,24 @@ impl Consumer {
     /// Waits at most `timeout` for records or events. Empty after the timeout.
     #[boxed]
     pub async fn poll(&self, limits: PollLimits, timeout: Duration) -> Result<Polled, ClientError> {
-        self.poll_for(limits, None, timeout).await
+        self.poll_for(limits, Selection::All, timeout).await
+    }
+
+    /// Like [`poll`](Self::poll), but only returns records before `ends`, and none of other partitions. Later records
+    /// stay queued. Does not wait if it has partitions to read, and [has reached](Self::has_reached) their ends.
+    #[boxed]
+    pub async fn poll_before(
+        &self,
+        ends: &EndOffsets,
+        limits: PollLimits,
+        timeout: Duration,
+    ) -> Result<Polled, ClientError> {
+        self.poll_for(limits, Selection::Before(ends), timeout).await
+    }
+
+    /// Returns whether each assigned partition that is not paused has an end in `ends`, and has been read up to it.
+    pub fn has_reached(&self, ends: &EndOffsets) -> bool {
+        self.shared().state().has_reached(ends)
     }
 
     /// Like [`poll`](Self::poll), but only returns records of this partition; fetched data of the others stays queued.
@@ -323,13 +343,13 @@ impl Consumer {
         limits: PollLimits,
         timeout: Duration,
     ) -> Result<Polled, ClientError> {
-        self.poll_for(limits, Some(partition), timeout).await
+        self.poll_for(limits, Selection::Partition(partition), timeout).await
     }
 
     async fn poll_for(
         &self,
         limits: PollLimits,
-        only: Option<&TopicPartition>,
+        selection: Selection<'_>,
         timeout: Duration,
     ) -> Result<Polled, ClientError> {
         self.open()?;
@@ -340,7 +360,7 @@ impl Consumer {
             state.polling += 1;
         }
         let _polling = Polling(shared);
-        let found = self.shared().until(|| self.take(limits, only).transpose());
+        let found = self.shared().until(|| self.take(limits, selection).transpose());
         tokio::select! {
             biased;
             () = shared.closing.cancelled() => Err(ClientError::Closed),

@@ -67,6 +67,8 @@ pub(super) struct PartitionState {
     pub(super) paused: bool,
     /// Being revoked: polls return no more records, because the next owner would return them again.
     pub(super) revoking: bool,
+    /// Being revoked before a poll has announced it, so the application never sees it.
+    pub(super) is_withdrawn: bool,
     /// The member epoch in which the group assigned the partition.
     pub(super) assignment_epoch: Option<i32>,
     pub(super) answers: VecDeque<FetchBuffer>,
@@ -103,6 +105,7 @@ impl PartitionState {
             deleted: None,
             paused: false,
             revoking: false,
+            is_withdrawn: false,
             assignment_epoch: None,
             answers: VecDeque::new(),
             queued_bytes: 0,

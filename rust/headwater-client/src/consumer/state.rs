@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::buffer::{Checksums, PollBudget};
 use super::fetched::FetchedPartition;
 use super::partition::{OffsetAndEpoch, PartitionState, Position};
-use super::{PollLimits, Polled, RebalanceEvent, RebalanceKind};
+use super::{EndOffsets, PollLimits, Polled, RebalanceEvent, RebalanceKind};
 use crate::config::AutoOffsetReset;
 use crate::error::ClientError;
 use crate::metadata::ClusterMetadata;
@@ -57,6 +57,15 @@ impl Subscription {
             Self::None | Self::Partitions => BTreeSet::new(),
         }
     }
+}
+
+/// Which records a poll may return.
+#[derive(Clone, Copy)]
+pub(super) enum Selection<'a> {
+    All,
+    Partition(&'a TopicPartition),
+    /// Those before these offsets, and none of other partitions.
+    Before(&'a EndOffsets),
 }
 
 /// A membership that was lost while the polling thread may still process records of it.
@@ -135,6 +144,7 @@ impl State {
             self.acknowledge.clear();
             for partition in self.partitions.values_mut() {
                 partition.revoking = false;
+                partition.is_withdrawn = false;
             }
         }
         // Drop queued authorization errors. They are reported again if they also apply to the new subscription.
@@ -233,7 +243,11 @@ impl State {
                         self.events.iter().filter(|event| event.kind == RebalanceKind::Assigned);
                     assigned.any(|event| event.partitions.binary_search(name).is_ok())
                 };
-                self.partitions.keys().filter(|name| !is_new(name)).cloned().collect()
+                let seen = self
+                    .partitions
+                    .iter()
+                    .filter(|(name, partition)| !partition.is_withdrawn && !is_new(name));
+                seen.map(|(name, _)| name.clone()).collect()
             }
         }
     }
@@ -295,17 +309,38 @@ impl State {
     }
 
     /// Stops returning records of these partitions, and queues the event that they are being revoked.
+    ///
+    /// If no poll has announced them yet, the application hears of neither event. The group must not wait for it,
+    /// because it may be waiting for another member that it has created at the same time.
     pub(super) fn revoke(&mut self, partitions: &BTreeSet<TopicPartition>) -> oneshot::Receiver<()> {
         if !self.subscription.is_membership() {
             // A receiver without a sender completes at once.
             return oneshot::channel().1;
         }
+        let is_withdrawn = self.withdraw_announcement(partitions);
         for name in partitions {
             if let Some(partition) = self.partitions.get_mut(name) {
                 partition.revoking = true;
+                partition.is_withdrawn = is_withdrawn;
             }
         }
-        self.push_event(RebalanceKind::Revoked, partitions)
+        if is_withdrawn { oneshot::channel().1 } else { self.push_event(RebalanceKind::Revoked, partitions) }
+    }
+
+    /// Removes these partitions from the last queued event, if that assigns all of them. Returns whether it does.
+    fn withdraw_announcement(&mut self, partitions: &BTreeSet<TopicPartition>) -> bool {
+        let Some(last) = self.events.back_mut().filter(|last| {
+            last.kind == RebalanceKind::Assigned
+                && partitions.iter().all(|name| last.partitions.binary_search(name).is_ok())
+        }) else {
+            return false;
+        };
+        last.partitions.retain(|name| !partitions.contains(name));
+        if last.partitions.is_empty() {
+            self.events.pop_back();
+            self.acknowledge.pop();
+        }
+        true
     }
 
     /// Queues an error for the polling thread. A denial is repeated until its cause is gone, so it is queued only once.
@@ -460,12 +495,12 @@ impl State {
         if self.polling > 0 { None } else { Some(self.last_poll? + interval) }
     }
 
-    /// Takes what is available: events, an error, a loss, or records (of all partitions, or of `only` one). `Ok(None)`
-    /// if there is nothing.
+    /// Takes what is available: events, an error, a loss, or the selected records. `Ok(None)` if there is nothing
+    /// yet.
     pub(super) fn take(
         &mut self,
         limits: PollLimits,
-        only: Option<&TopicPartition>,
+        selection: Selection<'_>,
         checksums: Checksums,
     ) -> Result<Option<Polled>, ClientError> {
         if !self.events.is_empty() {
@@ -479,11 +514,23 @@ impl State {
         {
             return Ok(Some(Polled { loss: Some(loss), ..Polled::default() }));
         }
-        let partitions = match only {
-            Some(name) => self.take_records_of(name, limits, checksums)?,
-            None => self.take_records(limits, checksums)?,
+        let partitions = match selection {
+            Selection::All => self.take_records(limits, None, checksums)?,
+            Selection::Partition(name) => self.take_records_of(name, limits, checksums)?,
+            Selection::Before(ends) => self.take_records(limits, Some(ends), checksums)?,
         };
-        Ok((!partitions.is_empty()).then_some(Polled { partitions, ..Polled::default() }))
+        let is_finished = || {
+            matches!(selection, Selection::Before(ends) if self.has_reached(ends))
+                && self.partitions.values().any(|partition| !partition.paused)
+        };
+        Ok((!partitions.is_empty() || is_finished()).then_some(Polled { partitions, ..Polled::default() }))
+    }
+
+    /// Returns whether each partition that is not paused has an end in `ends`, and has been read up to it.
+    pub(super) fn has_reached(&self, ends: &EndOffsets) -> bool {
+        self.partitions.iter().all(|(name, partition)| {
+            partition.paused || ends.get(name).is_some_and(|end| partition.offset() >= Some(*end))
+        })
     }
 
     /// Moves the partitions whose next records were deleted to their oldest record, and describes the loss.
@@ -519,6 +566,7 @@ impl State {
     fn take_records(
         &mut self,
         limits: PollLimits,
+        ends: Option<&EndOffsets>,
         checksums: Checksums,
     ) -> Result<Vec<FetchedPartition>, ClientError> {
         let mut left = PollBudget::of(limits);
@@ -530,6 +578,12 @@ impl State {
             let Some((name, partition)) = self.partitions.iter_mut().nth(index) else { break };
             if !partition.should_fetch() || partition.answers.is_empty() {
                 continue;
+            }
+            if let Some(ends) = ends {
+                let Some(end) = ends.get(name).filter(|end| partition.offset() < Some(**end)) else {
+                    continue;
+                };
+                left.end = *end;
             }
             match partition.take(name, &mut left, checksums, self.keeps_last_batches) {
                 Ok(fetched) => taken.extend(fetched),

@@ -12,7 +12,7 @@ use headwater_record::{AbortedTransaction, BatchBuilder, Compression, TopicParti
 use super::buffer::{Checksums, FetchBuffer, LogOffsets, PollBudget};
 use super::fetched::FetchedPartition;
 use super::partition::{OffsetAndEpoch, PartitionState, Position};
-use super::state::{State, Subscription};
+use super::state::{Selection, State, Subscription};
 use super::{PollLimits, RebalanceKind};
 use crate::error::ClientError;
 use crate::offsets;
@@ -67,7 +67,12 @@ fn drain(answer: &mut FetchBuffer, start: i64, records: usize) -> (Vec<i64>, i64
     let mut position = start;
     loop {
         let taken = answer
-            .take(&name, position, PollBudget { records, bytes: usize::MAX }, Checksums::Verified)
+            .take(
+                &name,
+                position,
+                PollBudget { records, bytes: usize::MAX, end: i64::MAX },
+                Checksums::Verified,
+            )
             .unwrap();
         assert!(taken.records <= records);
         if let Some(fetched) = &taken.fetched {
@@ -133,7 +138,7 @@ fn damaged_batches_are_errors_and_never_returned() {
     bytes[last] ^= 1;
     let name = TopicPartition::new("t", 0);
     let mut answer = answer(bytes, None);
-    let budget = PollBudget { records: 3, bytes: usize::MAX };
+    let budget = PollBudget { records: 3, bytes: usize::MAX, end: i64::MAX };
     let taken = answer.take(&name, 0, budget, Checksums::Verified).unwrap();
     assert_eq!(offsets(&taken.fetched.unwrap()), [0, 1, 2]);
     let error = answer.take(&name, 3, budget, Checksums::Verified).err().unwrap();
@@ -149,7 +154,7 @@ fn records_before_a_damaged_batch_are_returned_first() {
     unreadable.set_control(true);
     unreadable.append(0, Some(b"?"), None, &[]).unwrap();
     let name = TopicPartition::new("t", 0);
-    let budget = PollBudget { records: 500, bytes: usize::MAX };
+    let budget = PollBudget { records: 500, bytes: usize::MAX, end: i64::MAX };
     for bad in [damaged, unreadable.finish().unwrap().to_vec()] {
         let bytes = [batch(Compression::None, 0, 3, None), bad].concat();
         let open = AbortedTransaction { producer_id: 1, first_offset: 0 };
@@ -167,7 +172,7 @@ fn records_before_a_damaged_batch_are_returned_first() {
 #[test]
 fn skipped_batches_are_verified_even_if_readers_verify() {
     let name = TopicPartition::new("t", 0);
-    let budget = PollBudget { records: 100, bytes: usize::MAX };
+    let budget = PollBudget { records: 100, bytes: usize::MAX, end: i64::MAX };
     let attributes_low = 22;
     let count_high = 57;
     for (index, bit) in [(attributes_low, 0x20), (count_high, 0x80)] {
@@ -198,12 +203,12 @@ fn a_partition_being_revoked_returns_no_more_records() {
         partition.push(answer(batch(Compression::None, 0, 9, None), None), at(9, None));
     }
     let few = PollLimits { records: 6, bytes: usize::MAX };
-    let first = state.take(few, None, Checksums::Verified).unwrap().unwrap();
+    let first = state.take(few, Selection::All, Checksums::Verified).unwrap().unwrap();
     assert_eq!(first.partitions.iter().map(|piece| offsets(piece).len()).sum::<usize>(), 6);
 
     let moving = BTreeSet::from([names[1].clone()]);
     let mut acknowledged = state.revoke(&moving);
-    let revoked = state.take(few, None, Checksums::Verified).unwrap().unwrap();
+    let revoked = state.take(few, Selection::All, Checksums::Verified).unwrap().unwrap();
     assert_eq!(
         (revoked.events[0].kind, revoked.events[0].partitions.as_slice()),
         (RebalanceKind::Revoked, &names[1..])
@@ -211,7 +216,7 @@ fn a_partition_being_revoked_returns_no_more_records() {
     state.acknowledge();
     acknowledged.try_recv().unwrap();
     let position = state.partitions[&names[1]].offset();
-    while let Some(polled) = state.take(few, None, Checksums::Verified).unwrap() {
+    while let Some(polled) = state.take(few, Selection::All, Checksums::Verified).unwrap() {
         assert!(polled.partitions.iter().all(|piece| *piece.topic == *names[0].topic));
     }
     assert_eq!(state.partitions[&names[1]].offset(), position, "only returned records are committed");
@@ -227,7 +232,7 @@ fn new_partitions_appear_with_their_event() {
     drop(state.push_event(RebalanceKind::Assigned, &partitions));
     assert_eq!(state.partitions_seen(), []);
     let limits = PollLimits { records: 1, bytes: usize::MAX };
-    let polled = state.take(limits, None, Checksums::Verified).unwrap().unwrap();
+    let polled = state.take(limits, Selection::All, Checksums::Verified).unwrap().unwrap();
     assert_eq!(polled.events[0].partitions, Vec::from_iter(partitions.clone()));
     assert_eq!(state.partitions_seen(), Vec::from_iter(partitions));
 }
@@ -250,9 +255,9 @@ fn a_seek_clears_errors_about_the_old_position_only() {
         (Some(4), Some(at(4, None)), Some(7))
     );
     let all = PollLimits { records: usize::MAX, bytes: usize::MAX };
-    let error = state.take(all, None, Checksums::Verified).err().unwrap();
+    let error = state.take(all, Selection::All, Checksums::Verified).err().unwrap();
     assert!(matches!(&error, ClientError::NoOffset { topic, .. } if **topic == *"lost"), "{error}");
-    assert!(state.take(all, None, Checksums::Verified).unwrap().is_none());
+    assert!(state.take(all, Selection::All, Checksums::Verified).unwrap().is_none());
 }
 
 /// Committing a wrong leader epoch would make a broker report truncation of an intact log.
@@ -274,7 +279,7 @@ fn a_position_has_the_leader_epoch_of_the_batch_before_it() {
     let mut seen = Vec::new();
     for records in [5, 1, 4, 5] {
         let limits = PollLimits { records, bytes: usize::MAX };
-        state.take(limits, None, Checksums::Verified).unwrap().unwrap();
+        state.take(limits, Selection::All, Checksums::Verified).unwrap().unwrap();
         seen.push(known(&state).unwrap());
     }
     assert_eq!(seen, [at(5, Some(3)), at(6, Some(4)), at(10, Some(4)), at(15, None)]);
@@ -296,11 +301,14 @@ fn one_partition_is_taken_alone_and_fetched_up_to_its_end() {
         assert!(!partition.is_fetchable(), "the end is reached");
     }
     let all = PollLimits { records: usize::MAX, bytes: usize::MAX };
-    let taken = state.take(all, Some(&names[0]), Checksums::Verified).unwrap().unwrap();
+    let taken = state.take(all, Selection::Partition(&names[0]), Checksums::Verified).unwrap().unwrap();
     assert_eq!(taken.partitions.iter().map(|piece| &*piece.topic).collect::<Vec<_>>(), ["read"]);
-    assert!(state.take(all, Some(&names[0]), Checksums::Verified).unwrap().is_none());
+    assert!(state.take(all, Selection::Partition(&names[0]), Checksums::Verified).unwrap().is_none());
     assert_eq!(state.partitions[&names[1]].offset(), Some(0), "fetched data stays queued");
-    assert_eq!(offsets(&state.take(all, None, Checksums::Verified).unwrap().unwrap().partitions[0]).len(), 9);
+    assert_eq!(
+        offsets(&state.take(all, Selection::All, Checksums::Verified).unwrap().unwrap().partitions[0]).len(),
+        9
+    );
     let ahead = state.partitions.get_mut(&names[1]).unwrap();
     ahead.go_to(Position::At(7));
     assert!(ahead.is_fetchable(), "a seek clears the end");
@@ -317,7 +325,7 @@ fn data_without_visible_records_frees_space() {
     partition.push(answer(marker(ControlType::Abort, 1, 2), None), at(2, None));
     assert!(state.queued_bytes() > 0);
     let all = PollLimits { records: usize::MAX, bytes: usize::MAX };
-    assert!(state.take(all, Some(&name), Checksums::LeftToReader).unwrap().is_none());
+    assert!(state.take(all, Selection::Partition(&name), Checksums::LeftToReader).unwrap().is_none());
     assert_eq!((state.queued_bytes(), state.partitions[&name].offset()), (0, Some(2)));
 }
 
@@ -343,7 +351,9 @@ fn a_truncated_log_only_moves_later_positions_back() {
         let partition = state.partitions.get_mut(&name).unwrap();
         partition.push(answer(batch(Compression::None, 0, 9, None), None), at(9, Some(0)));
         partition.committable = Some(at(2, Some(0)));
-        state.take(PollLimits { records: 6, bytes: usize::MAX }, None, Checksums::Verified).unwrap();
+        state
+            .take(PollLimits { records: 6, bytes: usize::MAX }, Selection::All, Checksums::Verified)
+            .unwrap();
         let partition = state.partitions.get_mut(&name).unwrap();
         partition.truncate(at(end, Some(0)));
         let offset = |reached: Option<OffsetAndEpoch>| reached.map(|reached| reached.offset);
@@ -430,5 +440,22 @@ fn a_rebalance_does_not_apply_after_a_manual_assignment() {
     assert_eq!(state.assigned(), owned);
     assert!(state.partitions.values().all(|partition| partition.should_fetch()));
     let limits = PollLimits { records: 1, bytes: usize::MAX };
-    assert!(state.take(limits, None, Checksums::Verified).unwrap().is_none(), "no events are left");
+    assert!(state.take(limits, Selection::All, Checksums::Verified).unwrap().is_none(), "no events are left");
+}
+
+#[test]
+fn a_poll_stops_at_the_end_offsets_also_in_a_gap() {
+    let name = TopicPartition::new("t", 0);
+    let mut state = State::default();
+    state.assign(&BTreeSet::from([name.clone()]), Position::At(0));
+    let bytes = [batch(Compression::None, 0, 3, None), batch(Compression::None, 7, 2, None)].concat();
+    state.partitions.get_mut(&name).unwrap().push(answer(bytes, None), at(9, None));
+    let all = PollLimits { records: 100, bytes: usize::MAX };
+    let ends = super::EndOffsets::from([(name.clone(), 5)]);
+    let before = state.take(all, Selection::Before(&ends), Checksums::Verified).unwrap().unwrap();
+    assert_eq!(offsets(&before.partitions[0]), [0, 1, 2]);
+    assert!(state.has_reached(&ends));
+    assert!(state.take(all, Selection::Before(&ends), Checksums::Verified).unwrap().unwrap().is_empty());
+    let rest = state.take(all, Selection::All, Checksums::Verified).unwrap().unwrap();
+    assert_eq!(offsets(&rest.partitions[0]), [7, 8]);
 }

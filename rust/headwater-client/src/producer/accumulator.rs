@@ -256,16 +256,17 @@ impl Accumulator {
         record: &ProduceRecord<'_>,
         tracked: bool,
     ) -> Result<(i32, Option<DeliveryHandle>), ProduceError> {
+        // First, because a caller that must wait may copy the record.
+        let size = BatchBuilder::record_size_max(record.key, record.value, record.headers);
+        if size + BATCH_OVERHEAD > self.config.record_limit().0 {
+            return Err(self.too_large(topic, size + BATCH_OVERHEAD));
+        }
         let partitions = topic.partitions.load();
         let (queues, available) = match &**partitions {
             Partitions::Known { queues, count, available } => (&queues[..*count], available),
             Partitions::Unknown => return Err(ProduceError::WouldBlock(Blocked::Metadata)),
             Partitions::Failed(error) => return Err(ProduceError::Failed(error.clone())),
         };
-        let size = BatchBuilder::record_size_max(record.key, record.value, record.headers);
-        if size + BATCH_OVERHEAD > self.config.max_request_size.min(self.config.buffer_memory) {
-            return Err(self.too_large(topic, size + BATCH_OVERHEAD));
-        }
         let (partition, sticky) = match (record.partition, record.key) {
             (Some(partition), _) => (partition, false),
             (None, Some(key))
@@ -509,20 +510,8 @@ impl Accumulator {
     }
 
     fn too_large(&self, topic: &Topic, size: usize) -> ProduceError {
-        if self.config.buffer_memory < self.config.max_request_size {
-            return ProduceError::RecordTooLarge {
-                topic: topic.name.clone(),
-                size,
-                limit: self.config.buffer_memory,
-                setting: "buffer.memory",
-            };
-        }
-        ProduceError::RecordTooLarge {
-            topic: topic.name.clone(),
-            size,
-            limit: self.config.max_request_size,
-            setting: "max.request.size",
-        }
+        let (limit, setting) = self.config.record_limit();
+        ProduceError::RecordTooLarge { topic: topic.name.clone(), size, limit, setting }
     }
 
     fn sticky(&self, topic: &Topic, count: usize, available: &[i32]) -> i32 {

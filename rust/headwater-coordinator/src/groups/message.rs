@@ -117,6 +117,8 @@ pub struct JoinRequest {
     pub requires_known_member_id: bool,
     /// Whether the client understands `skip_assignment` (JoinGroup version 9 and later).
     pub supports_skipping_assignment: bool,
+    /// Whether the client is Headwater's own.
+    pub is_headwater: bool,
     /// Random bytes for a new member id.
     pub fresh_id: u128,
 }

@@ -19,6 +19,14 @@ use crate::timers::TimerQueue;
 /// timeout, so a timeout of 0 would otherwise cause an endless loop.
 const STATIC_WAIT_MS_MIN: i32 = 1_000;
 
+/// An initial delay up to this length is there for kafka-python, so Headwater's own client does not wait for it. A
+/// longer one is meant to gather members, and applies to all clients.
+const SKIPPED_DELAY_MS_MAX: i32 = 200;
+
+/// What is left of a skipped delay. If another member joins in this time, the group waits for the full delay, so that
+/// consumers that a program creates together share the partitions from the start.
+const SKIPPED_DELAY_REST_MS: i32 = 10;
+
 /// Debug builds validate a group after each step if it has at most this many members. The check visits all of them, so
 /// it would make the rebalance of a large group quadratic.
 const VALIDATED_MEMBERS_MAX: usize = 16;
@@ -86,6 +94,11 @@ impl Step<'_> {
         {
             self.group.new_member_added = true;
         }
+        let skips_delay = request.is_headwater
+            && self.group.state() == GroupState::Empty
+            && self.group.pending_join.iter().all(|pending| *pending == member_id)
+            && (SKIPPED_DELAY_REST_MS..=SKIPPED_DELAY_MS_MAX)
+                .contains(&self.config.initial_rebalance_delay_ms);
         if self.group.size() == 0 {
             self.group.protocol_type = Some(request.protocol_type.clone());
         }
@@ -104,6 +117,10 @@ impl Step<'_> {
         });
         self.watch(&member_id, NEW_MEMBER_JOIN_TIMEOUT_MS);
         self.rebalance_or_complete();
+        if skips_delay {
+            let deadline = self.after(SKIPPED_DELAY_REST_MS);
+            self.timers.schedule(self.join_timer(), deadline);
+        }
     }
 
     /// Updates a member from its join request and lets it wait for the answer.

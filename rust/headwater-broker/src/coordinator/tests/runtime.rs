@@ -366,6 +366,7 @@ fn join_request() -> JoinRequest {
         client_host: "/127.0.0.1".into(),
         requires_known_member_id: false,
         supports_skipping_assignment: false,
+        is_headwater: false,
         fresh_id: 1,
     }
 }

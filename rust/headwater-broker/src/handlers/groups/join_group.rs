@@ -94,6 +94,7 @@ fn to_join_request(call: &Call, env: &Env, request: &JoinGroupRequest) -> JoinRe
         client_host: Name::from(call.context.connection.peer.to_string()),
         requires_known_member_id: version >= MEMBER_ID_REQUIRED_FROM,
         supports_skipping_assignment: version >= SKIP_ASSIGNMENT_FROM,
+        is_headwater: call.context.connection.is_from_headwater(),
         fresh_id: user.map_or(fresh_id, |user| member_id_of(user, fresh_id)),
     }
 }

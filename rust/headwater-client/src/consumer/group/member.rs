@@ -26,6 +26,9 @@ use crate::offsets::Committer;
 /// Time that a JoinGroup may take beyond the rebalance timeout.
 const JOIN_GRACE: Duration = Duration::from_secs(5);
 
+/// The first pause after a failed join. The coordinator of a new offsets topic needs a few milliseconds to start.
+const JOIN_BACKOFF_MS: u64 = 5;
+
 /// Why the steady state ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Change {
@@ -57,6 +60,8 @@ pub(in crate::consumer) struct Member {
     watched: BTreeMap<Arc<str>, usize>,
     joined_topics: BTreeSet<Arc<str>>,
     next_commit: Instant,
+    /// When the first rebalance of a classic member ended.
+    first_joined: Option<Instant>,
 }
 
 impl Member {
@@ -78,6 +83,7 @@ impl Member {
             watched: BTreeMap::new(),
             joined_topics: BTreeSet::new(),
             next_commit: now + shared.auto_commit_interval(),
+            first_joined: None,
             shared,
         }
     }
@@ -125,7 +131,9 @@ impl Member {
 
     /// Stays in the group until the subscription ends.
     async fn participate(&mut self) {
-        let mut backoff = self.shared.client.backoff();
+        let config = self.shared.client.config();
+        let mut backoff =
+            Backoff::new(config.retry_backoff_ms.min(JOIN_BACKOFF_MS), config.retry_backoff_max_ms);
         loop {
             if self.shared.leaving.is_cancelled() {
                 return;

@@ -83,6 +83,31 @@ fn new_members_extend_the_initial_delay_up_to_the_rebalance_timeout() {
 }
 
 #[test]
+fn only_our_own_client_skips_a_short_initial_delay_and_only_alone() {
+    for (initial_rebalance_delay_ms, are_ours, waits_ms) in [
+        (200, vec![true], 10),
+        (200, vec![false], 200),
+        (200, vec![true, true], 210),
+        (200, vec![true, false], 210),
+        (201, vec![true], 201),
+    ] {
+        let mut driver = Driver::with(GroupConfig { initial_rebalance_delay_ms, ..GroupConfig::default() });
+        let mut tokens = Vec::new();
+        for (id, &is_headwater) in (1..).zip(&are_ours) {
+            let request = JoinRequest { requires_known_member_id: false, is_headwater, ..join_request(id) };
+            tokens.push(driver.join(request));
+        }
+        for _ in 0..waits_ms {
+            assert!(driver.is_waiting(tokens[0]), "{are_ours:?}");
+            driver.advance(1);
+        }
+        for token in tokens {
+            assert_eq!(driver.joined(token).generation_id, 1);
+        }
+    }
+}
+
+#[test]
 fn only_the_leader_gets_the_members() {
     let mut driver = Driver::new();
     let tokens: Vec<_> = (0..3)

@@ -192,6 +192,7 @@ fn join_request(fresh_id: u128) -> JoinRequest {
         client_host: "/127.0.0.1".into(),
         requires_known_member_id: true,
         supports_skipping_assignment: false,
+        is_headwater: false,
         fresh_id,
     }
 }

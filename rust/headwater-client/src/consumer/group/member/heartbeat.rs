@@ -1,6 +1,7 @@
 //! A classic member between rebalances: heartbeats, and the changes that cause the next rebalance.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use headwater_protocol::messages::heartbeat::HeartbeatRequest;
 use headwater_protocol::{ErrorCode, Str};
@@ -8,10 +9,30 @@ use headwater_protocol::{ErrorCode, Str};
 use super::{Change, Member};
 use crate::client::Destination;
 use crate::client::coordinators::Kind;
+use crate::config::ConsumerConfig;
 use crate::error::ClientError;
 use crate::net::Lane;
 
+/// The pause before the first heartbeat of a new member.
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+
 impl Member {
+    /// Returns the time until the next heartbeat.
+    ///
+    /// Consumers often start at about the same time, and the later ones wait until a heartbeat tells the earlier ones
+    /// to rebalance. So a new member's pauses start short and double, unless its interval is longer than the default.
+    fn heartbeat_pause(&mut self) -> Duration {
+        let now = self.now();
+        let age = now - *self.first_joined.get_or_insert(now);
+        let interval = self.heartbeat_interval();
+        if age >= interval
+            || self.shared.config.heartbeat_interval_ms > ConsumerConfig::default().heartbeat_interval_ms
+        {
+            return interval;
+        }
+        age.max(FIRST_PAUSE).min(interval)
+    }
+
     /// Sends heartbeats until something changes.
     pub(super) async fn steady(&mut self) -> Change {
         let shared = Arc::clone(&self.shared);
@@ -22,7 +43,7 @@ impl Member {
         let mut metadata = shared.client.metadata_changes();
         // The metadata may have changed during the rebalance.
         metadata.mark_changed();
-        let mut next_heartbeat = self.now() + self.heartbeat_interval();
+        let mut next_heartbeat = self.now() + self.heartbeat_pause();
         let mut backoff = shared.client.backoff();
         loop {
             tokio::select! {
@@ -51,7 +72,7 @@ impl Member {
                 match self.heartbeat().await {
                     Ok(()) => {
                         backoff.reset();
-                        next_heartbeat = now + self.heartbeat_interval();
+                        next_heartbeat = now + self.heartbeat_pause();
                     }
                     Err(error) => match self.heartbeat_failed(error) {
                         Some(change) => return change,
