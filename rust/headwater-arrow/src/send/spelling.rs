@@ -4,16 +4,20 @@
 
 use std::fmt::Debug;
 use std::io::Write;
+use std::ops::Range;
 
 use arrow_array::temporal_conversions::{date32_to_datetime, time64ns_to_time};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use chrono::DateTime;
+use chrono::{DateTime, Datelike, Timelike};
 use lexical_core::{FormattedSize, ToLexical};
 
 pub use super::keys::float_key;
 use crate::values::encoding::{DAY, DAYS, SECOND};
-use crate::values::search::plain_end;
+use crate::values::search::has_special;
+
+/// Magnitudes that both zmij and lexical write without an exponent. zmij is faster, but spells exponents differently.
+const PLAIN: Range<f64> = 1e-4..1e9;
 
 /// A time that a scan would not read back: it is outside the years 1 to 9999, or a time of day outside a day.
 #[derive(Debug)]
@@ -22,13 +26,58 @@ pub struct OutOfRange;
 /// Appends a string.
 #[inline]
 pub fn text(out: &mut Vec<u8>, text: &str) {
-    if plain_end(text.as_bytes(), 0) < text.len() {
-        drop(serde_json::to_writer(out, text));
-        return;
+    if !plain_text(out, text.as_bytes()) {
+        escaped_text(out, text);
     }
-    out.push(b'"');
-    out.extend_from_slice(text.as_bytes());
-    out.push(b'"');
+}
+
+/// Appends a string if it needs no escapes, and returns whether it did.
+///
+/// Most strings are short, and a loop over bytes or a call of `memcpy` would take most of their time. So this checks
+/// and copies whole words, of which the last one overlaps the one before it.
+#[inline]
+fn plain_text(out: &mut Vec<u8>, text: &[u8]) -> bool {
+    let length = text.len();
+    out.reserve(length + 2);
+    let room = &mut out.spare_capacity_mut()[..length + 2];
+    room[0].write(b'"');
+    room[length + 1].write(b'"');
+    let mut copy = |at: usize, bytes: &[u8]| {
+        room[at + 1..][..bytes.len()].write_copy_of_slice(bytes);
+    };
+    let needs_escapes = if let Some(last) = text.last_chunk::<8>() {
+        let mut found = has_special(*last);
+        for (index, word) in text.as_chunks::<8>().0.iter().enumerate() {
+            found |= has_special(*word);
+            copy(8 * index, word);
+        }
+        copy(length - 8, last);
+        found
+    } else if let (Some(first), Some(last)) = (text.first_chunk::<4>(), text.last_chunk::<4>()) {
+        copy(0, first);
+        copy(length - 4, last);
+        let word = u64::from(u32::from_le_bytes(*first)) << 32 | u64::from(u32::from_le_bytes(*last));
+        has_special(word.to_le_bytes())
+    } else if length > 0 {
+        let mut word = [b' '; 8];
+        for (index, at) in [0, length / 2, length - 1].into_iter().enumerate() {
+            word[index] = text[at];
+            copy(at, &[text[at]]);
+        }
+        has_special(word)
+    } else {
+        false
+    };
+    if !needs_escapes {
+        // SAFETY: both quotes are written, and the copies cover all bytes between them.
+        unsafe { out.set_len(out.len() + length + 2) };
+    }
+    !needs_escapes
+}
+
+#[inline(never)]
+fn escaped_text(out: &mut Vec<u8>, text: &str) {
+    drop(serde_json::to_writer(out, text));
 }
 
 /// Appends bytes as a string in base64.
@@ -42,6 +91,7 @@ pub fn bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Appends an integer.
+#[inline]
 pub fn integer(out: &mut Vec<u8>, value: i64) {
     number(out, value);
 }
@@ -49,6 +99,7 @@ pub fn integer(out: &mut Vec<u8>, value: i64) {
 /// Appends a double with the fewest digits that identify it. NaN and the infinities are strings.
 pub fn double(out: &mut Vec<u8>, value: f64) {
     match value {
+        _ if PLAIN.contains(&value.abs()) => plain_number(out, value),
         f64::INFINITY => out.extend_from_slice(b"\"Infinity\""),
         f64::NEG_INFINITY => out.extend_from_slice(b"\"-Infinity\""),
         _ if value.is_nan() => out.extend_from_slice(b"\"NaN\""),
@@ -58,7 +109,16 @@ pub fn double(out: &mut Vec<u8>, value: f64) {
 
 /// Like [`double`], for a float of 32 bits, which needs fewer digits.
 pub fn float(out: &mut Vec<u8>, value: f32) {
-    if value.is_finite() { number(out, value) } else { double(out, value.into()) }
+    match value {
+        _ if PLAIN.contains(&f64::from(value.abs())) => plain_number(out, value),
+        _ if value.is_finite() => number(out, value),
+        _ => double(out, value.into()),
+    }
+}
+
+#[inline]
+fn plain_number(out: &mut Vec<u8>, value: impl zmij::Float) {
+    out.extend_from_slice(zmij::Buffer::new().format_finite(value).as_bytes());
 }
 
 fn number(out: &mut Vec<u8>, value: impl ToLexical) {
@@ -75,8 +135,37 @@ pub fn timestamp(out: &mut Vec<u8>, nanos: i128, has_zone: bool) -> Result<(), O
         return Err(OutOfRange);
     }
     let time = DateTime::from_timestamp(nanos.div_euclid(SECOND) as i64, nanos.rem_euclid(SECOND) as u32);
-    iso_8601(out, &time.ok_or(OutOfRange)?.naive_utc(), if has_zone { "Z" } else { "" });
+    let time = time.ok_or(OutOfRange)?.naive_utc();
+    let fields = [time.year() as u32, time.month(), time.day(), time.hour(), time.minute(), time.second()];
+    calendar_time(out, fields, time.nanosecond(), has_zone);
     Ok(())
+}
+
+/// Like [`timestamp`], for the six fields from the year to the second. The fraction has 0, 3, 6 or 9 digits.
+pub fn calendar_time(out: &mut Vec<u8>, fields: [u32; 6], nanos: u32, has_zone: bool) {
+    let mut text = *b"\"0000-00-00T00:00:00.000000000";
+    let mut put = |end: usize, digits: usize, mut number: u32| {
+        for digit in text[end - digits..end].iter_mut().rev() {
+            *digit = b'0' + (number % 10) as u8;
+            number /= 10;
+        }
+    };
+    put(5, 4, fields[0]);
+    for (index, field) in fields.into_iter().enumerate().skip(1) {
+        put(5 + 3 * index, 2, field);
+    }
+    put(30, 9, nanos);
+    let length = match nanos {
+        0 => 20,
+        _ if nanos.is_multiple_of(1_000_000) => 24,
+        _ if nanos.is_multiple_of(1_000) => 27,
+        _ => 30,
+    };
+    out.extend_from_slice(&text[..length]);
+    if has_zone {
+        out.push(b'Z');
+    }
+    out.push(b'"');
 }
 
 /// Appends a date, given in days since 1970.

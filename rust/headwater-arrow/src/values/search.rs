@@ -78,6 +78,14 @@ pub(crate) fn plain_end(text: &[u8], mut at: usize) -> usize {
     }
 }
 
+/// Returns whether one of the bytes is a quote, a backslash or a control character.
+#[inline]
+pub(crate) fn has_special(bytes: [u8; 8]) -> bool {
+    let bytes = u64::from_le_bytes(bytes);
+    let controls = bytes.wrapping_sub(each(b' ')) & !bytes;
+    (controls | equal(bytes, b'"') | equal(bytes, b'\\')) & HIGH_BITS != 0
+}
+
 /// Like [`str::from_utf8`], but without a branch for each character, which mixed scripts make hard to predict.
 #[inline]
 pub(crate) fn utf8(bytes: &[u8]) -> Option<&str> {
