@@ -68,9 +68,7 @@ def test_a_source_never_becomes_a_synchronous_standby(pipeline, pg):
 
 @pytest.mark.parametrize("has_slot", [True, pytest.param(False, marks=pytest.mark.slow)])
 def test_a_run_withdraws_all_tables_without_an_identity(pipeline, pg, has_slot):
-    pg(
-        "create table a (id int primary key); create table b (like a including all); create table c (like a including all)"
-    )
+    pg(";".join(f"create table {name} (id int primary key)" for name in "abc"))
     source = PostgresSource(url=pg.url, tables=["a", "b", "c"])
     pipeline.run(source)
     pg("alter table a drop constraint a_pkey; alter table b drop constraint b_pkey")

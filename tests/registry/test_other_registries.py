@@ -83,6 +83,37 @@ def test_a_record_may_name_the_schema_of_another_subject(broker, topic, registry
     assert headwater.scan(topic, broker, schema_registry=registry.url).to_arrow().to_pylist() == [{"amount": 7}]
 
 
+@pytest.mark.parametrize("registry", [None, "without subjects"], indirect=True)
+def test_an_id_of_several_contexts_needs_a_subject_or_a_choice(broker, topic, registry):
+    def rows(path=""):
+        return headwater.scan(topic, broker, schema_registry=registry.url + path).to_arrow().to_pylist()
+
+    registry.register("Sensor", record("degrees"))
+    send(broker, topic, registry.register(":.copy:Sensor", record("degrees")))
+    assert rows() == [{"degrees": 7}]
+    registry.register(":.shop:Order", record("amount"))
+    with pytest.raises(HeadwaterError, match=r"(?s)another schema in the context `\.shop`.*`/contexts/\.shop`"):
+        rows()
+    assert rows("/contexts/.shop") == [{"amount": 7}]
+    assert rows("/contexts/:.:") == [{"degrees": 7}]
+    registry.versions[2]["subject"] = f":.shop:{topic}-value"
+    assert rows() == [{"amount": 7}]
+
+
+def test_an_id_of_several_contexts_in_the_topic_of_confluents_registry(target):
+    Admin(target).create_topic("_schemas", partitions=1, topic_config={"cleanup.policy": "compact"})
+    with headwater.Producer(target) as producer:
+        for subject, field in (("sensors-value", "degrees"), (":.shop:Order", "amount")):
+            version = {"subject": subject, "version": 1}
+            value = version | {"id": 1, "schema": json.dumps(record(field)), "deleted": False}
+            producer.produce("_schemas", value, key=json.dumps({"keytype": "SCHEMA", **version, "magic": 1}))
+    send(target, "sensors", 1)
+    send(target, "orders", 1)
+    assert headwater.scan("sensors", target).to_arrow().to_pylist() == [{"degrees": 7}]
+    with pytest.raises(HeadwaterError, match=r"another schema in the context `\.shop`"):
+        headwater.scan("orders", target).to_arrow()
+
+
 @pytest.mark.filterwarnings("ignore::RuntimeWarning")
 def test_a_copy_stops_at_an_id_of_a_context(broker, topic, sensors, registry, target):
     copies.clone(sensors, target, source=broker, schema_registry=registry.url)

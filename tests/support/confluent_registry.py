@@ -20,7 +20,9 @@ def context_of(subject: str) -> str:
 
 
 class ConfluentRegistry(HttpServer):
-    """`quirk` makes it another product: one `"without list"`, `"without pages"`, or with `"strict subjects"`."""
+    """`quirk` makes it another product: one with `"strict subjects"`, `"without list"`, `"without pages"`, or
+    `"without subjects"` in its schemas.
+    """
 
     def __init__(self, quirk: str | None = None) -> None:
         super().__init__(self._answer)
@@ -37,7 +39,16 @@ class ConfluentRegistry(HttpServer):
 
     def _answer(self, call: Call) -> Answer:
         self.times.append(time.monotonic())
-        found = self._find(call.path.split("/")[1:], call.query)
+        path = call.path.split("/")[1:]
+        query = dict(call.query)
+        if path[0] == "contexts" and path[1:]:
+            # Confluent's `ContextFilter` moves the context of a URL into the subject.
+            context = f":{path[1].strip(':')}:".removeprefix(":.:")
+            path = path[2:]
+            if path[0] == "subjects" and path[1:]:
+                path[1] = context + path[1]
+            query["subject"] = context + query.get("subject", "")
+        found = self._find(path, query)
         if found is None:
             return 404, {}, b'{"error_code": 40401, "message": "Not found"}'
         return 200, {}, json.dumps(found).encode()
@@ -47,7 +58,13 @@ class ConfluentRegistry(HttpServer):
         versions = sorted(self.versions, key=lambda one: one["subject"])
         match path:
             case ["schemas", "ids", id]:
-                return self._by_id(int(id), query.get("subject"))
+                found = self._by_id(int(id), query.get("subject"))
+                return {"schema": found["schema"]} if found and self.quirk == "without subjects" else found
+            case ["schemas", "ids", id, "subjects"]:
+                found = self._by_id(int(id), query.get("subject"))
+                return found and [found["subject"]]
+            case ["contexts"]:
+                return sorted({context_of(one["subject"]).strip(":") or "." for one in versions})
             case ["schemas"] if self.quirk != "without list":
                 if "latestOnly" in query:
                     versions = list({one["subject"]: one for one in versions}.values())
@@ -68,6 +85,8 @@ class ConfluentRegistry(HttpServer):
         exact = [one for one in with_id if one["subject"] == subject]
         if subject and self.quirk == "strict subjects":
             return next(iter(exact), None)
+        if context := context_of(subject or ""):
+            return next((one for one in with_id if context_of(one["subject"]) == context), None)
         in_contexts = [one for one in with_id if one["subject"] == f"{context_of(one['subject'])}{subject}"]
         in_default = [one for one in with_id if not context_of(one["subject"])]
         return next(iter(exact + in_contexts + in_default), None)

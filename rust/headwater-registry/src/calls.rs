@@ -113,17 +113,21 @@ impl Registry {
     /// Returns the schema that a record names. Each context has its own ids, and the record's `subject` chooses one.
     #[boxed]
     pub async fn schema(&self, id: SchemaId, subject: &str) -> Result<Arc<Schema>> {
-        if let SchemaId::Number(number) = id {
-            let mut request = Request::new("GET", &["schemas", "ids", &number.to_string()]);
-            request.query.push(("subject".into(), subject.into()));
-            match self.call(request).await {
+        let SchemaId::Number(number) = id else {
+            return self.resolve(&self.text_of_id(id).await?.json).await;
+        };
+        let number = number.to_string();
+        let answer =
+            match self.call(Request::new("GET", &["schemas", "ids", &number]).with_subject(subject)).await {
                 // Confluent's registry then looks in the default context. Others only look in the subject, but a record
                 // may name a schema of any other.
-                Err(error) if self.0.is_remote() && matches!(error.status(), 403 | 404) => {}
-                answer => return self.resolve(&answer?).await,
-            }
-        }
-        self.resolve(&self.text_of_id(id).await?.json).await
+                Err(error) if self.0.is_remote() && matches!(error.status(), 403 | 404) => {
+                    self.text_of_id(id).await?.json
+                }
+                answer => answer?,
+            };
+        self.check_context(&number, subject, &answer).await?;
+        self.resolve(&answer).await
     }
 
     /// Returns the versions of `subject`, oldest first; none if it does not exist.

@@ -14,6 +14,7 @@
 
 mod api;
 mod calls;
+mod contexts;
 mod copies;
 mod error;
 mod glue;
@@ -94,6 +95,11 @@ trait Backend: Send + Sync {
         false
     }
 
+    /// Returns whether the user has chosen a context, with a URL such as `https://host/contexts/.shop`.
+    fn names_context(&self) -> bool {
+        false
+    }
+
     fn compile(&self, imports: Imports) -> Answer<'_, Schema> {
         Box::pin(async { imports.parse() })
     }
@@ -112,6 +118,10 @@ impl Backend for Topic {
 impl Backend for Remote {
     fn is_remote(&self) -> bool {
         true
+    }
+
+    fn names_context(&self) -> bool {
+        self.names_context
     }
 
     fn answer(&self, request: Request) -> Answer<'_> {

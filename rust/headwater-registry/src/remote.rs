@@ -32,6 +32,7 @@ pub(crate) struct Remote {
     routing: Routing,
     /// The server to ask first.
     preferred: AtomicUsize,
+    pub(crate) names_context: bool,
 }
 
 impl Remote {
@@ -56,7 +57,14 @@ impl Remote {
             servers.push(api.map_err(|error| invalid(error.explain()))?);
         }
         let tokens = login.tokens(env, servers[0].host()).map_err(invalid)?;
-        Ok(Self { env: env.clone(), servers, tokens, routing: login.routing, preferred: AtomicUsize::new(0) })
+        Ok(Self {
+            env: env.clone(),
+            servers,
+            tokens,
+            routing: login.routing,
+            preferred: AtomicUsize::new(0),
+            names_context: urls.contains("/contexts/"),
+        })
     }
 
     pub(crate) async fn call(&self, request: &Request) -> Result<Value> {

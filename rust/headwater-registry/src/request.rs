@@ -56,6 +56,13 @@ impl Request {
         self
     }
 
+    /// Adds the parameter `subject`, which chooses the context of an id.
+    #[must_use]
+    pub(crate) fn with_subject(mut self, subject: &str) -> Self {
+        self.query.push(("subject".into(), subject.into()));
+        self
+    }
+
     /// Sets the body.
     #[must_use]
     pub(crate) fn with_body(self, body: Value) -> Self {

@@ -20,6 +20,8 @@ pub struct Decoding {
     pub envelope: Option<Envelope>,
     /// Whether a JSON value that is not an object becomes the one field `value`. Otherwise it is bad.
     pub wraps_values: bool,
+    /// Whether the values of a JSON Schema stay as Kafka Connect has encoded them, for tables that already have such.
+    pub keeps_encodings: bool,
     /// The columns and the delimiter of values that are lines of CSV.
     pub csv: Option<Arc<Csv>>,
     /// Where schema ids are looked up.
@@ -46,6 +48,7 @@ impl Decoding {
             keeps_table,
             is_for_sink: false,
             is_row,
+            keeps_encodings: self.keeps_encodings,
             limit: self.limit,
         }
     }

@@ -52,6 +52,8 @@ pub(super) struct Output {
     pub(super) is_for_sink: bool,
     /// Whether contents must have fields. A key, or a value that is not a record, then becomes one field.
     pub(super) is_row: bool,
+    /// See [`Decoding::keeps_encodings`](super::decoding::Decoding::keeps_encodings).
+    pub(super) keeps_encodings: bool,
     pub(super) limit: DecodeLimit,
 }
 
@@ -149,7 +151,10 @@ impl Writer {
                     protobuf::model(&message.ok_or_else(|| format!("{label} has no such message"))?);
                 (Codec::Protobuf(layout), model)
             }
-            Schema::Json(schema) if let Some(model) = connect_schema::model(schema.root().value) => {
+            Schema::Json(schema)
+                if !output.keeps_encodings
+                    && let Some(model) = connect_schema::model(schema.root().value) =>
+            {
                 (Codec::Connect, model)
             }
             Schema::Json(schema) => {
@@ -209,8 +214,11 @@ impl Writer {
             let evidence = if evidence.is_event() { Evidence::Other("Debezium") } else { evidence };
             evidence.check()?;
         }
-        if output.flattens {
+        // A JSON Schema has no model. Each of its events is detected and flattened by its value.
+        if output.flattens || is_json && output.detects(evidence) {
             shape = shape.map(|shape| debezium::flat_shape(shape, evidence, is_for_sink));
+        }
+        if output.flattens {
             row = if is_json { None } else { Some(flat_record().ok_or(debezium::NO_EVENT)?) };
             if output.rejects_added_fields
                 && evidence != Evidence::Flat

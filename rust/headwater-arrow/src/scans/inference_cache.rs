@@ -58,6 +58,7 @@ pub(super) struct Key {
     source: SourceId,
     formats: (Format, Option<Format>, Option<Envelope>),
     wraps_values: bool,
+    keeps_encodings: bool,
     /// Whether the types of keys and of values are inferred.
     infers: [bool; 2],
     chosen: Option<PartialSchema>,
@@ -174,7 +175,7 @@ impl Summary {
 impl Key {
     /// Returns `None` if the table has a schema file, whose content can change.
     pub(super) fn new(source: &SourceId, table: &TableOptions, extent: &Extent) -> Option<Key> {
-        let Decoding { value, key, envelope, wraps_values, limit, .. } = &table.decoding;
+        let Decoding { value, key, envelope, wraps_values, keeps_encodings, limit, .. } = &table.decoding;
         if key.iter().chain([value]).any(|encoding| encoding.definition.is_some()) {
             return None;
         }
@@ -187,6 +188,7 @@ impl Key {
             source: source.clone(),
             formats: (value.format, key.as_ref().map(|key| key.format), *envelope),
             wraps_values: *wraps_values,
+            keeps_encodings: *keeps_encodings,
             infers: [Part::Key, Part::Value].map(|part| table.infers(part)),
             chosen,
             bad_rows: table.bad_rows,

@@ -8,7 +8,7 @@ import { bytes, capitalized, localTime, number } from "../format.js";
 import { useResource } from "../resource.js";
 import { html } from "../view.js";
 
-const STATUS_TOPIC = /^_connect-(.+)\.status$/;
+const STATUS_TOPIC = /^(?:_|headwater-)connect-(.+)\.status$/;
 // The last report is among the newest few records, unless another program has written to the topic.
 const LIMITS = [10, 10_000];
 const LOST_MS = 30_000;

@@ -21,10 +21,10 @@ import { GroupList } from "./groups.js";
 const LOSSES = [
   [/^_schemas$/, `This topic is the schema registry. Every schema is lost with it, and records in Avro, Protobuf or JSON
     Schema can no longer be decoded. If new schemas get the same ids, old records are read with the wrong one.`],
-  [/^_connect-.+\.position$/, `This topic has the position of a pipeline. Without it, the pipeline no longer knows what
-    it has copied, and repeats or skips data.`],
-  [/^_connect-.+\.status$/, `This topic has the owner and the reports of a pipeline. Its state and its errors are lost,
-    and it disappears from the page Connect.`],
+  [/^(_|headwater-)connect-.+\.position$/, `This topic has the position of a pipeline. Without it, the pipeline no
+    longer knows what it has copied, and repeats or skips data.`],
+  [/^(_|headwater-)connect-.+\.status$/, `This topic has the owner and the reports of a pipeline. Its state and its
+    errors are lost, and it disappears from the page Connect.`],
   [/-(changelog|definition|task-assignment|repartition(-\d+)?)$/, `The name is that of a stream job's own topic. The job
     loses its state, such as counts and windows, or the records that it has not processed.`],
   [/^_/, "The name is that of an internal topic. The program that has created it loses what it stores there."],

@@ -21,6 +21,8 @@ use crate::wait::without_gil;
 pub(crate) struct RowDecoder {
     keys: PartDecoder,
     values: PartDecoder,
+    decoding: headwater_arrow::Decoding,
+    topic: String,
 }
 
 struct PartDecoder {
@@ -46,7 +48,15 @@ impl RowDecoder {
             warnings: table.decoding.warnings.clone(),
             types: None,
         };
-        Ok(Self { keys: decoder(Part::Key), values: decoder(Part::Value) })
+        let [keys, values] = [Part::Key, Part::Value].map(decoder);
+        Ok(Self { keys, values, decoding: table.decoding, topic: topic.to_owned() })
+    }
+
+    fn keep_encodings(&mut self) {
+        self.decoding.keeps_encodings = true;
+        for PartDecoder { part, inner, .. } in [&mut self.keys, &mut self.values] {
+            *inner = headwater_arrow::RowDecoder::new(&self.decoding, &self.topic, *part);
+        }
     }
 
     #[getter]

@@ -18,16 +18,18 @@ pub(crate) struct ExportPlan;
 #[pymethods]
 impl ExportPlan {
     #[new]
-    #[pyo3(signature = (topic, cluster, options, *, needs=None, wraps_values=false))]
+    #[pyo3(signature = (topic, cluster, options, *, needs=None, wraps_values=false, keeps_encodings=false))]
     fn new<'py>(
         topic: &str,
         cluster: &Bound<'py, PyAny>,
         options: &Bound<'py, PyAny>,
         needs: Option<&str>,
         wraps_values: bool,
+        keeps_encodings: bool,
     ) -> PyResult<PyClassInitializer<ExportPlan>> {
         let table = |records, mut options: TableOptions| {
             options.decoding.wraps_values = wraps_values;
+            options.decoding.keeps_encodings = keeps_encodings;
             Table::new(records, options)
         };
         Plan::create(topic, cluster, options, needs, false, table).map(extended)

@@ -92,7 +92,7 @@ impl Call<'_> {
             ("GET", [COPY]) => self.export(),
             ("POST", [COPY]) => self.import(),
             ("PUT", [COPY, cluster_id]) => self.separate_ids(cluster_id),
-            ("GET", ["contexts"]) => self.page(["."]),
+            ("GET", ["contexts"]) => self.contexts(),
             ("GET", ["schemas"]) => self.schemas(),
             ("GET", ["schemas", "types"]) => reply(["JSON", "PROTOBUF", "AVRO"]),
             ("GET", ["schemas", "ids", id]) => self.content(self.by_id(id)?),

@@ -46,6 +46,18 @@ impl Call<'_> {
             .filter(|one| self.may(Operation::Read, &one.subject))
     }
 
+    /// Only the topic of another registry has more than the default context.
+    pub(super) fn contexts(&self) -> Result<Decision> {
+        let mut contexts = BTreeSet::from(["."]);
+        for one in self.state.all() {
+            let context = split_context(&one.subject).0.trim_matches(':');
+            if !context.is_empty() && self.may(Operation::Read, &one.subject) {
+                contexts.insert(context);
+            }
+        }
+        self.page(contexts)
+    }
+
     pub(super) fn schemas(&self) -> Result<Decision> {
         let is_latest = |one: &Version| {
             self.state
@@ -84,7 +96,7 @@ impl Call<'_> {
         let subject = self.request.parameter("subject");
         let rank = |one: &&Version| {
             let (context, name) = split_context(&one.subject);
-            (one.subject != subject, name != subject, !context.is_empty())
+            (one.subject != subject, name != subject, context != split_context(subject).0)
         };
         let mut found: Vec<_> = self.state.all().filter(|one| one.id == number).collect();
         found.sort_by_key(rank);
