@@ -7,6 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import deltalake
 import headwater
 import pytest
 from headwater import lake
@@ -99,6 +100,59 @@ def test_bad_rows(directory: Lake) -> None:
     assert lake.status(directory.to, directory.target)[0].bad_rows == len(others)
 
 
+def test_text_that_only_contains_a_value_is_not_erased_unasked(directory: Lake) -> None:
+    directory.send([{"id": 1}, {"id": 2}])
+    directory.export(bad_rows="column")
+    send_text(directory, "error 1 of 5", '{"qty": 1', '{"id": 1, "qt', "error 12")
+    directory.export()
+    with pytest.raises(MisuseError, match=r"not as a field: b'error 1 of 5'\nhint: .* add `and id != null`"):
+        lake.erase(directory.to, "id = 1")
+    assert len(directory.read()) == 6
+    assert lake.erase(directory.to, "id = 1 and id != null").rows == 2
+    assert lake.erase(directory.to, '$ ~ "error 1 of"').rows == 1
+    assert sorted(filter(None, directory.column("__value_raw"))) == [b"error 12", b'{"qty": 1']
+
+
+def test_a_field_that_is_named_after_an_address_goes_with_its_rows(local: Lake) -> None:
+    bob = BOB | {"seen": {BOB["email"]: 1}}
+    for person in (bob, ANN | {EMAIL: 1, "seen": {EMAIL: 2}, "lists": [{EMAIL: 3}]}):
+        local.send([person])
+        local.export()
+    assert lake.erase(local.to, OF_ANN, purge=True) == lake.Erasure(1, 1, False)
+    assert EMAIL.encode() not in stored_bytes(local.to)
+    local.send([bob | {"lists": [{"a": 1}]}])
+    local.export()
+    assert local.column("seen") == [bob["seen"]] * 2
+    assert EMAIL.encode() not in stored_bytes(local.to)
+
+
+def test_an_address_that_stays_in_the_metadata_is_an_error(directory: Lake) -> None:
+    directory.send([ANN, BOB | {"seen": {EMAIL: 1}}, BOB])
+    directory.export(filter="email != eve@example.com")
+    with pytest.raises(MisuseError, match=f'rows are erased, but .*\nhint: .* `"seen"."{EMAIL}" != null`'):
+        lake.erase(directory.to, OF_ANN)
+    assert lake.erase(directory.to, f'"seen"."{EMAIL}" != null').rows == 1
+    assert EMAIL.encode() not in stored_bytes(directory.to)
+    with pytest.raises(MisuseError, match="such as its filter, have this address"):
+        lake.erase(directory.to, "email = eve@example.com")
+
+
+def test_a_purge_of_delta_removes_statistics_and_the_conditions_of_others(new_lake: Callable[..., Lake]) -> None:
+    table = new_lake("delta")
+    table.send([BOB])
+    table.export()
+    deltalake.DeltaTable(table.to).alter.set_table_properties({"delta.dataSkippingStatsColumns": "email"})
+    table.send([ANN, BOB, ANN, BOB])
+    table.export()
+    deltalake.DeltaTable(table.to).create_checkpoint()
+    deltalake.DeltaTable(table.to).delete(f"email = '{EMAIL}' AND n = 1")
+    assert lake.erase(table.to, OF_ANN, purge=True).rows == 1
+    assert EMAIL.encode() not in stored_bytes(table.to)
+    table.send([BOB])
+    table.export()
+    assert table.column() == [0, 2, 4, 5]
+
+
 def test_a_table_of_bytes_and_a_table_of_originals(new_lake: Callable[..., Lake]) -> None:
     raw = new_lake()
     send_text(raw, json.dumps(ANN), json.dumps(BOB), f"login of {EMAIL}")
@@ -135,7 +189,7 @@ def test_the_current_state(local: Lake) -> None:
 
 def test_a_catalog_and_its_tags(directory: Lake, tmp_path: Path) -> None:
     catalog = SqlCatalog("test", uri=f"sqlite:///{tmp_path}/catalog.db", warehouse=(tmp_path / "files").as_uri())
-    directory.send([ANN, BOB])
+    directory.send([ANN | {EMAIL: 1}, BOB])
     headwater.export(directory.topic, directory.target, "raw.t", catalog=catalog)
     table = catalog.load_table("raw.t")
     table.manage_snapshots().create_tag(table.current_snapshot().snapshot_id, "audit").commit()

@@ -101,10 +101,9 @@ def erase(
 def _erase_and_purge(table: Table, eraser: _Eraser) -> dict[DataFile, int]:
     # A file that no version lists is left from a crash, or belongs to a commit that must fail after ours.
     stored = table.storage.own_paths()
-    found = eraser.erase(always=True)
+    found = eraser.erase(always_commits=True)
     change_newest(table, table.delete_history)
-    if stored:
-        table.storage.delete(stored, keeping=table.entries())
+    table.storage.delete(stored, keeping=table.entries())
     return found
 
 
@@ -184,15 +183,18 @@ class _Eraser:
             problem = "the rows are erased, but the options of the table, such as its filter, have this address"
             raise MisuseError(problem, hint="export to a new table without it")
 
-    def erase(self, *, always: bool = False) -> dict[DataFile, int]:
-        """Deletes the matching rows. With `always`, it commits even if there are none."""
-        found = change_newest(self._table, lambda: self._commit(always=always))
-        if self._has_emptied_folder(found):
-            # A version names the files that it has removed, and the name of a folder is a value of its rows.
+    def erase(self, *, always_commits: bool = False) -> dict[DataFile, int]:
+        """Deletes the matching rows.
+
+        A version describes the files that it has removed, with their folders and statistics. An empty commit ends that.
+        """
+        found = change_newest(self._table, self._commit)
+        if always_commits or self._has_emptied_folder(found):
             change_newest(self._table, self._commit_nothing)
         return found
 
     def _commit_nothing(self) -> None:
+        self._table.check_no_gap()
         with committing(self._table, self._state, Encoding(1)) as commit:
             commit.append([])
 
@@ -200,10 +202,10 @@ class _Eraser:
         folders = {file.folder for file in found} - {file.folder for file in self._table.files()}
         return bool(folders and self._state.partitioning.levels)
 
-    def _commit(self, *, always: bool) -> dict[DataFile, int]:
+    def _commit(self) -> dict[DataFile, int]:
         table = self._table
         found = self.find()
-        if not (found.files or always):
+        if not found.files:
             return found.rows
         table.check_no_gap()
         columns = self._state.columns

@@ -25,7 +25,7 @@ from headwater.lake._formats.delta_actions import (
 )
 from headwater.lake._formats.delta_entries import EntryBuilder, plain_value
 from headwater.lake._formats.delta_log import DeltaLog, commit_info, deltalake
-from headwater.lake._formats.delta_purge import forget_files
+from headwater.lake._formats.delta_purge import Remaining, purge
 from headwater.lake._formats.delta_version import Version, VersionReader
 from headwater.lake._formats.errors import HAS_DELETES, unsupported_error
 from headwater.lake._formats.partitioner import SharedPartitioner
@@ -154,21 +154,13 @@ class DeltaTable(SharedTable):
             removed = _removed_files(table)
         files = self.entries()
         self.storage.delete(_both_spellings(removed) & self._store.paths(), keeping=files)
-        if self.version.partition_columns:
-            self._forget_partitions(files)
-
-    def _forget_partitions(self, files: Sequence[DataFile]) -> None:
-        """Removes the partitions that no longer exist from the log, because their names are values of deleted rows."""
-        paths = {unquote(file.path) for file in files}
+        assert self.state is not None
         partitions = {
             frozenset((name, value_text(value)) for name, value in self._known_values(file).items()) for file in files
         }
-
-        def is_gone(file: Action) -> bool:
-            values = frozenset((name, text) for name, text in dict(file.get("partitionValues") or {}).items() if text)
-            return values not in partitions and unquote(file["path"]) not in paths
-
-        forget_files(self.log, self.version.number, is_gone)
+        record = self.state.record
+        paths = {unquote(file.path) for file in files}
+        purge(self.log, self.version, Remaining(paths, partitions, {record.offset, record.timestamp}))
 
 
 class _DeltaTransaction(Transaction):

@@ -1,63 +1,100 @@
-"""Removes every mention of some data files from the log of a Delta table, after their rows were erased.
+"""Removes from the log of a Delta table what its earlier versions tell about erased rows.
 
-The entries are rewritten. Deleting them would let a slow writer commit one of their versions again, which no reader
-would see.
+These are the folders and statistics of deleted files, earlier columns, and the conditions of other programs. The
+entries are rewritten. Deleting them would let a slow writer commit one of their versions again, which no reader would
+see.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+import re
+from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
+from typing import NamedTuple
+from urllib.parse import unquote
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from headwater.lake._formats.delta_actions import (
-    Action,
-)
+from headwater.lake._formats.delta_actions import Action
 from headwater.lake._formats.delta_log import CHECKSUM_FILE, DOWNLOADS_MAX, LOG, DeltaLog
+from headwater.lake._formats.delta_version import Version
+
+_COMPACTED_FILE = re.compile(r"[0-9]{20}\.[0-9]{20}\.compacted\.json")
 
 
-def forget_files(history: DeltaLog, version: int, is_gone: Callable[[Action], bool]) -> None:
-    """Removes the actions up to a version whose file `is_gone`."""
-    if not _without_files(history, version, is_gone):
+class Remaining(NamedTuple):
+    """What the log may still tell."""
+
+    paths: Collection[str]
+    # The names and the values of the columns of each partition, without nulls.
+    partitions: Collection[frozenset[tuple[str, str]]]
+    # The columns whose statistics identify nobody. Most entries have no others, and so stay as they are.
+    columns: set[str]
+
+
+def purge(history: DeltaLog, version: Version, remaining: Remaining) -> None:
+    if not _purged_files(history, version, remaining):
         return
     # New readers then start at a checkpoint, and do not read entries while they change.
-    history.checkpoint(version)
-    contents = _without_files(history, version, is_gone)
+    history.checkpoint(version.number)
+    contents = _purged_files(history, version, remaining)
     # These optional files describe the old contents.
-    history.store.delete_all(f"{LOG}/{name}" for name in [*history.names(CHECKSUM_FILE), "_last_checkpoint"])
+    optional = [*history.names(CHECKSUM_FILE), *history.names(_COMPACTED_FILE), "_last_checkpoint"]
+    history.store.delete_all(f"{LOG}/{name}" for name in optional)
     # In this order, no version has the `add` of a file without its `remove`.
     for path in sorted(contents):
         history.store.write(path, contents[path])
 
 
-def _without_files(history: DeltaLog, version: int, is_gone: Callable[[Action], bool]) -> dict[str, bytes]:
-    """Returns the path and the new content of each file of the log up to a version that names such a data file."""
+def _purged_files(history: DeltaLog, version: Version, remaining: Remaining) -> dict[str, bytes]:
+    """Returns the path and the new content of each file of the log that changes."""
 
-    def is_kept(action: Action) -> bool:
-        file = action.get("add") or action.get("remove") or action.get("cdc")
-        return not (file and is_gone(file))
+    def purged(actions: list[Action]) -> list[Action] | None:
+        kept = [new for action in actions if (new := _purged(action, version, remaining))]
+        return None if kept == actions else kept
 
     def rewritten(name: str) -> bytes | None:
         content = history.store.read(f"{LOG}/{name}")
         if content is None:
             return None
         if name.endswith(".json"):
-            lines = [line for line in content.splitlines() if line]
-            kept = [line for line in lines if is_kept(json.loads(line))]
+            kept = purged([json.loads(line) for line in content.splitlines() if line])
             # An entry must not be empty.
-            return None if kept == lines else b"\n".join(kept or [b'{"commitInfo": {}}']) + b"\n"
-        actions = pq.read_table(pa.BufferReader(content))
-        mask = list(map(is_kept, actions.select(["add", "remove"]).to_pylist()))
-        if all(mask):
+            lines = (f"{json.dumps(action)}\n" for action in kept or [{"commitInfo": {}}])
+            return None if kept is None else "".join(lines).encode()
+        checkpoint = pq.ParquetFile(pa.BufferReader(content)).read()
+        kept = purged(checkpoint.to_pylist())
+        if kept is None:
             return None
         output = pa.BufferOutputStream()
-        pq.write_table(actions.filter(mask), output)
+        pq.write_table(pa.Table.from_pylist(kept, checkpoint.schema), output)
         return bytes(output.getvalue())
 
-    names = [name for name in history.names() if int(name[:20]) <= version]
+    names = [name for name in history.names() if int(name[:20]) <= version.number]
     with ThreadPoolExecutor(DOWNLOADS_MAX) as pool:
         contents = zip(names, pool.map(rewritten, names), strict=True)
         return {f"{LOG}/{name}": content for name, content in contents if content}
+
+
+def _purged(action: Action, version: Version, remaining: Remaining) -> Action | None:
+    """Returns None if nothing stays. In a checkpoint, an action has all kinds, and a map is a list of pairs."""
+    kind, content = next(((kind, content) for kind, content in action.items() if content), ("", {}))
+    if kind == "metaData" and dict(content.get("configuration") or {}) != version.properties:
+        # The state of the export is a property, and changes with the columns.
+        content = version.metadata
+    elif kind == "commitInfo" and content.get("operationParameters"):
+        content = content | {"operationParameters": {}}
+    elif kind in ("add", "remove", "cdc") and unquote(content["path"]) not in remaining.paths:
+        values = frozenset((name, text) for name, text in dict(content.get("partitionValues") or {}).items() if text)
+        if values and values not in remaining.partitions:
+            return None
+        if content.get("stats_parsed") or _described_columns(content) - remaining.columns:
+            content = {name: value for name, value in content.items() if name not in ("stats", "stats_parsed")}
+    return action | {kind: content} if kind else action
+
+
+def _described_columns(file: Action) -> set[str]:
+    statistics = json.loads(file.get("stats") or "{}")
+    return {name for part in ("minValues", "maxValues", "nullCount") for name in statistics.get(part) or ()}

@@ -43,7 +43,7 @@ from headwater.lake._formats.iceberg_snapshots import (
     descends_from,
     history,
 )
-from headwater.lake._formats.iceberg_updates import Updates, snapshot_removal, unchanged_head
+from headwater.lake._formats.iceberg_updates import Updates, schema_removal, snapshot_removal, unchanged_head
 from headwater.lake._formats.shared_schema import SharedSchema, with_distinct_paths
 from headwater.lake._formats.shared_table import SharedTable
 from headwater.lake._messages import listed
@@ -84,6 +84,10 @@ class IcebergTable(SharedTable):
     @abstractmethod
     def _send(self, table: PyIcebergTable, updates: Updates, denied: str) -> None:
         """Does the work of `commit`. `denied` is the hint if a right is missing."""
+
+    @abstractmethod
+    def _forget_metadata(self, table: PyIcebergTable) -> None:
+        """Ends the earlier versions of the metadata, which have the names of deleted fields."""
 
     @abstractmethod
     def data_location(self, path: str) -> str:
@@ -243,9 +247,11 @@ class IcebergTable(SharedTable):
                 hint="drop them, and repeat this",
             )
         if earlier := [each.snapshot_id for each in before.snapshots if each.snapshot_id != before.current_snapshot_id]:
-            self.commit(self.loaded, snapshot_removal(earlier))
+            self.commit(self.loaded, snapshot_removal(earlier) + schema_removal(before))
             with self.errors("delete files of"):
                 delete_unused_files(self.loaded, before, lambda _: True)
+        with self.errors("delete files of"):
+            self._forget_metadata(self.loaded)
 
 
 def new_table(state: State) -> tuple[Schema, partitioning.PartitionSpec]:

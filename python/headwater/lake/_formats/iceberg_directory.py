@@ -152,6 +152,14 @@ class IcebergDirectory(IcebergTable):
                 self._store.delete(_file(version - SNAPSHOTS_MAX - 1))
             self._adopt(table, metadata, f"{self.name}/{_file(version)}")
 
+    def _forget_metadata(self, table: PyIcebergTable) -> None:
+        # Deleting a file would let a slow writer commit its version again, which no reader would see.
+        current = _version(basename(table.metadata_location))
+        content = table.metadata.model_dump_json().encode()
+        for version in map(_version, self._store.names("metadata", "v")):
+            if 0 < version < current:
+                self._store.write(_file(version), content)
+
 
 def _expiry(metadata: TableMetadata, updates: Updates) -> Updates:
     """Removes the expired snapshots that would exceed `SNAPSHOTS_MAX` after these updates."""

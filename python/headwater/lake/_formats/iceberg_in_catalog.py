@@ -13,6 +13,7 @@ from pyiceberg import exceptions
 from pyiceberg.catalog import Catalog
 from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.io import FileIO
+from pyiceberg.serializers import FromInputFile
 from pyiceberg.table import Table as PyIcebergTable
 from pyiceberg.table import TableProperties, update
 from pyiceberg.utils.concurrent import ExecutorFactory
@@ -142,3 +143,17 @@ class IcebergInCatalog(IcebergTable):
         with self.unless_changed(), self.errors("commit to", denied):
             response = for_commits(self._catalog).commit_table(table, requirements, updates.changes)
             self._adopt(table, response.metadata, response.metadata_location)
+
+    def _forget_metadata(self, table: PyIcebergTable) -> None:
+        # A version only lists the last ones before it, so the oldest of these leads to the others.
+        io = self.io()
+        paths: list[str] = []
+        metadata = table.metadata
+        with suppress(FileNotFoundError):
+            while earlier := [each.metadata_file for each in metadata.metadata_log]:
+                paths = earlier + paths
+                metadata = FromInputFile.table_metadata(io.new_input(earlier[0]))
+        # The oldest one goes first, so that another attempt still finds the rest.
+        for path in paths:
+            with suppress(FileNotFoundError):
+                io.delete(path)

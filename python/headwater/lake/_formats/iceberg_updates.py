@@ -40,3 +40,12 @@ def unchanged_head(metadata: TableMetadata) -> Updates:
 
 def snapshot_removal(ids: Collection[int]) -> Updates:
     return Updates((update.RemoveSnapshotsUpdate.model_validate({"snapshot-ids": sorted(ids)}),))
+
+
+def schema_removal(metadata: TableMetadata) -> Updates:
+    """Removes the schemas that name a field which the table has lost. Not every catalog knows this request."""
+    snapshot = metadata.current_snapshot()
+    names = {*metadata.schema().column_names}
+    ids = {each.schema_id for each in metadata.schemas if not names.issuperset(each.column_names)}
+    ids -= {snapshot.schema_id} if snapshot else set()
+    return Updates((update.RemoveSchemasUpdate.model_validate({"schema-ids": sorted(ids)}),) if ids else ())
