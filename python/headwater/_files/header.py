@@ -68,6 +68,8 @@ def find_header(rows: Sequence[Row], head: str, separator: str, options: FileOpt
 
 def _below_titles(rows: Sequence[Row]) -> int:
     """Returns the index of the first row that has more than half as many fields with text as a typical row."""
+    if all(map(str.strip, rows[0])) and len(rows[0]) == max(map(len, rows)):
+        return 0
     counts = [sum(bool(field.strip()) for field in row) for row in rows]
     typical = median_high(filter(None, counts))
     for index, (row, count) in enumerate(zip(rows, counts, strict=True)):

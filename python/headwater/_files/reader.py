@@ -30,6 +30,8 @@ KEPT_BYTES_MAX = 128 << 20
 _PARQUET_ROWS_MAX = 4096
 # Reading a batch takes about as long as encoding it, so more threads would wait.
 _THREADS = 3
+# Starting threads takes longer than reading this much.
+_THREADED_BYTES_MIN = 256 << 10
 
 T = TypeVar("T")
 
@@ -79,7 +81,7 @@ class Reader:
                 with naming(name):
                     if path not in self._tables and (table := self._csv_files.open(path)):
                         self._tables[path] = table
-                        self._survey_table(path, table, meter, 0 if in_background else 1)
+                        self._survey_table(path, table, meter, 0 if in_background or meter.is_small else 1)
                         if table.titles:
                             notebook.note(f"`{name}`: skipping what is above the header: {' | '.join(table.titles)}")
                 meter.end_file()
@@ -146,7 +148,7 @@ class Reader:
             for name, path in self._files:
                 tasks = self._tasks(path, meter.show)
                 with naming(name), closing(tasks):
-                    for records in _in_order(tasks, 0 if in_background else _THREADS):
+                    for records in _in_order(tasks, 0 if in_background or meter.is_small else _THREADS):
                         if not self._keeps_bad_rows:
                             for index, problem in records.problems().items():
                                 raise problem.reworded(f"row {records.row(index)}: {problem.message}")
@@ -262,6 +264,11 @@ class _Meter(status_line.Meter):
         self._sizes = deque(path.stat().st_size for _, path in files)
         self._total = sum(self._sizes)
         self._done = 0
+
+    @property
+    def is_small(self) -> bool:
+        """Whether threads would slow down the current file."""
+        return self._sizes[0] < _THREADED_BYTES_MIN
 
     def show(self, share_of_file: float) -> None:
         done = self._done + int(min(share_of_file, 1) * self._sizes[0])
