@@ -115,6 +115,24 @@ def test_a_filter_reads_avro_on_all_threads(broker, topic):
     assert len(offsets(topic, broker, filter="id < 3")) == 3
 
 
+def test_an_export_treats_what_its_filter_cannot_read_as_a_bad_record(broker, topic, tmp_path):
+    with headwater.Producer(broker) as producer:
+        producer.produce_many(topic, ['{"n": 1}', '{"n": 1, "x', '{"n": 2}'] + ['{"n": 1}'] * 7, partition=0)
+
+    def export(name, filter="n = 1", **options):
+        done = headwater.export(topic, broker, tmp_path / name, filter=filter, progress=False, **options)
+        return done.records, done.bad_rows, done.dead_letters
+
+    with pytest.raises(CorruptRecordError, match=r"offset 1 .* not valid JSON\nhint: `dead_letters`"):
+        export("stopped")
+    assert export("stopped", dead_letters=f"{topic}-dead") == (8, 0, 1)
+    assert export("kept", bad_rows="column") == (9, 1, 0)
+    assert export("skipped", filter="n? = 1 and later? = null") == (8, 0, 0)
+    with pytest.raises(CorruptRecordError, match="not valid JSON"), pytest.warns(RuntimeWarning, match="no effect"):
+        export("bytes", value_format="bytes", dead_letters=f"{topic}-dead")
+    assert export("bytes", value_format="bytes", bad_rows="column") == (9, 0, 0)
+
+
 def test_a_filter_reads_csv_by_its_schema(broker, topic):
     with headwater.Producer(broker) as producer:
         producer.produce_many(topic, ["1,Oslo", "20,Rome"])

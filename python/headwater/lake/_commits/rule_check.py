@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 
+from headwater._clients.read_options import ReadOptions
 from headwater._display import notebook
 from headwater._headwater import Plan, TableColumns
 from headwater._runtime.waits import interruptible, waiting
 from headwater.errors import HeadwaterError, MisuseError
 from headwater.lake._commits.transfer import Transfer
 from headwater.lake._rules.options import Rule
-from headwater.lake._state.rules import covers, field_paths, unreachable_error
+from headwater.lake._state.rules import field_paths, unreachable_error
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import SLOW_SECONDS
 
@@ -40,10 +42,11 @@ def check_rules(rules: Sequence[Rule], transfers: Sequence[Transfer]) -> None:
                     raise
     for rule, fields in unseen.items():
         if fields:
-            if parents := [path[:-1] for path in seen[rule] if path.endswith(".") and min(fields).startswith(path)]:
+            parents = [path[:-1] for path in seen[rule] if path.endswith(".") and min(fields).startswith(path)]
+            if parents and rule.option != "filter":
                 raise unreachable_error(min(parents))
-            later = "" if rule.option == "filter" else f"; if the field only appears later, write `{rule.text}?`"
-            raise _error(rule, f"no record of its topics has the field `{min(fields)}`", f"check the spelling{later}")
+            hint = f"check the spelling; if the field only appears later, write `{min(fields)}?`"
+            raise _error(rule, f"no record of its topics has the field `{min(fields)}`", hint)
 
 
 def _stored(transfer: Transfer) -> State | None:
@@ -83,10 +86,18 @@ def _in_topic(transfer: Transfer, rules: list[Rule]) -> Iterator[tuple[Rule, set
         # A final dot marks a field that may have others inside, although they are not columns.
         closed = field_paths(found[envelope], of_types=("variant", "map"))
         fields = field_paths(found[envelope]) | {f"{path}." for path in closed}
-        if rule.option == "filter":
-            # Unlike the other rules, a filter reaches these.
-            fields |= {each for each in rule.required_fields if any(covers(parent, each) for parent in closed)}
+        # Unlike the other rules, a filter also reads the fields that get no column.
+        if rule.option == "filter" and rule.required_fields - fields and _has_fields(transfer, options, rule.text):
+            fields |= rule.required_fields
         yield rule, fields
+
+
+def _has_fields(transfer: Transfer, options: ReadOptions, filter: str) -> bool:
+    plan = Plan(transfer.topic, transfer.settings.cluster, replace(options, filter=filter))
+    with suppress(MisuseError), interruptible():
+        plan.check_filter()
+        return any(first < end for first, end in plan.ranges.values())
+    return False
 
 
 def _error(rule: Rule, problem: str, hint: str) -> MisuseError:

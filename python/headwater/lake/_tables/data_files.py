@@ -14,8 +14,8 @@ from typing import NamedTuple
 from headwater._headwater import RowGroups, TableFile, TableRows
 from headwater.errors import HeadwaterError, MisuseError, StorageError
 from headwater.lake._errors import ConflictError
-from headwater.lake._state.partitioning import Folder, FolderValue
 from headwater.lake._state.dead_letters import Span
+from headwater.lake._state.partitioning import Folder, FolderValue
 from headwater.lake._state.state import Flaw, State
 from headwater.lake._stores.scratch import Scratch, scratch_directory
 from headwater.lake._tables.folders import FolderValues, check_has_times, show_their_types
