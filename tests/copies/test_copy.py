@@ -15,7 +15,9 @@ import headwater
 import pyarrow as pa
 import pytest
 from headwater._copy import lake, sources, writer
-from headwater.errors import DataLossError, DataLossWarning, HeadwaterError, MisuseError
+from headwater.errors import CorruptRecordError, DataLossError, DataLossWarning, HeadwaterError, MisuseError
+from headwater.lake._state.dead_letters import SPANS_MAX, Span, covering
+from support.confluent_registry import ConfluentRegistry
 from support.server import HEADWATER, QUICK_GROUPS
 from support.server import headwater as command
 from support.waiting import until
@@ -236,7 +238,10 @@ def test_keys_go_where_confluent_kafka_sends_them(broker, partitioner):
 def test_one_partition_needs_no_partitioner_and_keeps_the_order(broker):
     topic = fill(broker)
     to = create(broker, 1)
-    headwater.copy(topic, broker, to)
+    with pytest.raises(MisuseError, match="a key is in several partitions"):
+        headwater.copy(topic, broker, to)
+    with pytest.warns(RuntimeWarning, match="a key is in several partitions"):
+        headwater.copy(topic, broker, to, on_unknown_order="warn")
     partitions = [rows for _, rows in sorted(records(topic, broker).items())]
     assert records(to, broker)[0] == list(heapq.merge(*partitions, key=lambda row: row["timestamp"]))
 
@@ -262,6 +267,57 @@ def test_a_key_in_several_partitions_keeps_its_order(broker, small_steps, monkey
     copied = [[int(row["value"]) for row in rows] for rows in records(to, broker).values()]
     assert all(numbers == sorted(numbers) for numbers in copied)
     assert list(heapq.merge(*copied)) == list(range(120))
+
+
+def test_a_late_timestamp_must_not_reverse_a_key(broker):
+    topic = create(broker, 2)
+    to = create(broker, 1)
+    with headwater.Producer(broker) as producer:
+        for key, partition, ms in [("other", 0, 100), ("a", 0, 10), ("b", 1, 40), ("other", 0, 5), ("a", 1, 50)]:
+            producer.produce(topic, str(ms), key=key, partition=partition, timestamp=OLD_MS + ms)
+    with pytest.raises(MisuseError, match=f"offset 1 of {topic}-1 would come before its older one at offset 1 of .*-0"):
+        headwater.copy(topic, broker, to, new_timestamps=True)
+    assert count(to, broker, isolation_level="read_uncommitted") == 0
+    headwater.copy(topic, broker, to, new_timestamps=True, end={1: 1})
+    assert [int(row["value"]) for row in records(to, broker)[0]] == [40, 100, 10, 5]
+
+
+@pytest.mark.parametrize("from_lake", [False, True])
+def test_a_count_from_the_end_counts_records(broker, tmp_path, from_lake):
+    topic = create(broker, 3)
+    with headwater.Producer(broker, transactional_id=topic) as producer:
+        producer.init_transactions()
+        for values, partition, commits in [("abc", 0, True), ("d", 0, True), ("x" * 40, 0, False), ("e", 1, True)]:
+            producer.begin_transaction()
+            producer.produce_many(topic, list(values), partition=partition)
+            producer.flush()
+            producer.commit_transaction() if commits else producer.abort_transaction()
+    until(lambda: count(topic, broker) == 5)
+    options = {"lake": tmp_path} if from_lake else {}
+    if from_lake:
+        headwater.export(topic, broker, tmp_path, value_format="bytes", progress=False)
+    for bounds, expected in [({"start": -1}, b"de"), ({"start": -3, "end": -1}, b"bc")]:
+        to = new_name()
+        headwater.copy(topic, broker, to, **bounds, **options)
+        assert b"".join(row["value"] for rows in records(to, broker).values() for row in rows) == expected
+
+
+@pytest.mark.parametrize("from_lake", [False, True])
+def test_a_filter_misses_no_record_silently(broker, small_steps, monkeypatch, tmp_path, from_lake):
+    monkeypatch.setattr(sources, "_SAMPLE_OFFSETS", 5)
+    topic = create(broker, 1)
+    to = new_name()
+    with headwater.Producer(broker) as producer:
+        producer.produce_many(topic, ['{"city": "Oslo"}'] * 15 + ['{"city": "Oslo", "n'] + ['{"city": "Oslo"}'] * 14)
+    options = {"lake": tmp_path} if from_lake else {}
+    if from_lake:
+        headwater.export(topic, broker, tmp_path, value_format="bytes", progress=False)
+    with pytest.raises(MisuseError, match="tests the field `citty`"):
+        headwater.copy(topic, broker, to, filter="citty != Rome", end=15, **options)
+    with pytest.raises(CorruptRecordError, match=r"offset 15 .* not valid JSON\nhint: with `city\?`"):
+        headwater.copy(topic, broker, to, filter="city = Oslo", **options)
+    result = headwater.copy(topic, broker, to, filter="city? = Oslo", **options)
+    assert (result.earlier_records, count(to, broker)) == (0 if from_lake else 10, 29)
 
 
 @pytest.mark.parametrize("partitioner", [None, "murmur2_random", "consistent_random"])
@@ -348,11 +404,39 @@ def test_a_schema_id_must_mean_the_same_in_the_target():
         assert headwater.copy("numbers", target, "numbers", source=source).records == 1
 
 
-@pytest.mark.parametrize("start", [0, "2024-01-01"])
-def test_a_range_that_is_gone_is_refused(broker, start):
+def test_an_id_that_no_registry_knows_stops_a_copy_to_another_cluster(broker, other):
+    topic = create(broker, 1)
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, (100_001).to_bytes(5) + b"\x0e")
+    with pytest.raises(MisuseError, match="schema id 100001, which neither registry knows"):
+        headwater.copy(topic, other, topic, source=broker)
+    assert headwater.copy(topic, other, topic, source=broker, ignore_schemas=True).records == 1
+    assert headwater.copy(topic, broker, new_name()).records == 1
+
+
+def test_a_schema_id_must_mean_the_same_in_the_context_of_the_target(broker, other):
+    topic = create(broker, 1)
+    near = new_name()
+    with ConfluentRegistry(None) as registry:
+        for subject, field in [("default", "degrees"), (f":.shop:{topic}", "amount"), (f":.shop:{near}", "amount")]:
+            schema = {"type": "record", "name": "Event", "fields": [{"name": field, "type": "long"}]}
+            registry.register(f"{subject}-value", schema)
+        registry.versions[-1]["id"] = 1
+        with headwater.Producer(broker) as producer:
+            producer.produce(topic, (1).to_bytes(5) + b"\x0e")
+        elsewhere = {"source": broker, "config": {"schema.registry.url": registry.url}, "filter": "amount = 7"}
+        for cluster, options in [(broker, {}), (other, elsewhere)]:
+            with pytest.raises(HeadwaterError, match="another schema"):
+                headwater.copy(topic, cluster, new_name(), schema_registry=registry.url, **options)
+            assert headwater.copy(topic, cluster, near, schema_registry=registry.url, **options).records == 1
+
+
+@pytest.mark.parametrize(("start", "retention_ms"), [(0, -1), ("2024-01-01", -1), ("2024-01-01", 100_000 * DAY_MS)])
+def test_a_range_that_is_gone_is_refused(broker, start, retention_ms):
     topic = fill(broker)
     to = new_name()
     with headwater.Admin(broker) as admin:
+        admin.alter_topic_config(topic, {"retention.ms": retention_ms})
         admin.delete_records({(topic, 1): 5})
         with pytest.raises(DataLossError, match=f"{topic}-1"):
             headwater.copy(topic, broker, to, start=start)
@@ -457,19 +541,35 @@ def test_a_lake_with_a_filter_lacks_records(broker, tmp_path):
 def test_a_lake_lacks_its_dead_letters(broker, topic, tmp_path):
     options = {"value_schema": "n long", "original_values": True, "dead_letters": new_name(), "progress": False}
 
-    def export(value):
+    def export(*values):
         with headwater.Producer(broker) as producer:
-            producer.produce(topic, value)
+            for day, value in values:
+                producer.produce(topic, value, partition=0, timestamp=OLD_MS + day * DAY_MS)
         headwater.export(topic, broker, tmp_path, **options)
 
-    export('{"n": 1}')
-    assert headwater.copy(topic, broker, new_name(), lake=tmp_path).records == 1
-    export("broken")
-    export('{"n": 2}')
-    with pytest.raises(DataLossError, match="has sent to the dead letters"):
-        headwater.copy(topic, broker, new_name(), lake=tmp_path)
+    def copy(**bounds):
+        return headwater.copy(topic, broker, new_name(), lake=tmp_path, new_timestamps=True, **bounds).records
+
+    export((0, '{"n": 1}'), (1, "broken"), (2, '{"n": 2}'))
+    export((3, "broken"), (4, '{"n": 3}'))
+    for bounds, offset in [({}, 1), ({"start": "2024-01-04"}, 3), ({"start": 3, "end": 4}, 3)]:
+        with pytest.raises(DataLossError, match=f"has sent to the dead letters, such as offset {offset} "):
+            copy(**bounds)
+    for bounds in [{"end": 1}, {"start": "2024-01-03", "end": "2024-01-04"}, {"start": 4}]:
+        assert copy(**bounds) == 1
     with pytest.warns(DataLossWarning):
-        assert headwater.copy(topic, broker, new_name(), lake=tmp_path, on_data_loss="warn").records == 2
+        assert copy(on_data_loss="warn") == 3
+
+
+def test_the_spans_of_many_dead_letters_cover_all_and_keep_the_largest_gaps():
+    places = [(offset % 2, offset, offset + DAY_MS * (offset >= 500)) for offset in range(1000)]
+    spans = ()
+    for first in range(0, 1000, 70):
+        spans = covering([*spans, *(Span.of(*place) for place in places[first : first + 70])])
+    assert len(spans) == SPANS_MAX
+    for at, offset, ms in places:
+        assert any(s[0] == at and s.first_offset <= offset <= s.last_offset and s[3] <= ms <= s[4] for s in spans)
+    assert all(span.last_ms - span.first_ms < DAY_MS for span in spans)
 
 
 def test_a_lake_with_decoded_keys_returns_their_bytes_but_no_rows_from_before_the_option(broker, topic, tmp_path):
@@ -490,5 +590,7 @@ def test_the_command_names_its_own_options(broker, other):
     arguments = ["copy", topic, to, "--source", broker.bootstrap_servers, "-b", other.bootstrap_servers]
     refused = command(*arguments, check=False)
     assert (refused.returncode, b"`--partitioner murmur2_random`" in refused.stderr) == (2, True)
-    done = command(*arguments, "--partitioner", "murmur2_random", "--filter", "n < 5", "--start", "0")
-    assert (done.stdout, done.stderr.decode().strip()) == (b"", f"`{topic}` to `{to}`: copied 5 records")
+    done = command(
+        *arguments, "--partitioner", "murmur2_random", "--on-unknown-order", "fail", "--filter", "n < 1", "--start", "0"
+    )
+    assert (done.stdout, done.stderr.decode().strip()) == (b"", f"`{topic}` to `{to}`: copied 1 record")

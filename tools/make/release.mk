@@ -50,3 +50,4 @@ freeze-formats: .venv/spark.stamp spark-jars
 	@$(PIP) --no-deps --target .cache/release-wheel $(RELEASE_WHEEL)
 	@PYTHONPATH="$(CURDIR)/.cache/release-wheel:tests" $(PY) -m support.frozen
 	@PYTHONPATH="$(CURDIR)/.cache/release-wheel:tests" $(PY) -m support.frozen_exports
+	@PYTHONPATH="$(CURDIR)/.cache/release-wheel:tests" $(PY) -m support.frozen_copies
