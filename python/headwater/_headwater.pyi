@@ -555,7 +555,7 @@ class Producer:
             types: "text", "int", "float" or "json" for columns of CSV. The name "*" stands for all others. "text" keeps
                 each field as it is, also an empty one.
             decimal: the decimal mark of CSV. The other mark may group thousands.
-            date_order: whether `01/02/2012` is "day-first" or "month-first". It also allows years of two digits.
+            date_order: whether `01/02/2012` is "day-first" or "month-first". With it, `00` to `68` are 2000 to 2068.
             null: a text that is null in every column of CSV, such as "NA" or "?".
 
         Raises:
@@ -2090,7 +2090,7 @@ class TextSplitter:
     def feed(self, data: bytes) -> FileRecords:
         """Returns the rows that end in these bytes. No bytes mark the end of the file."""
 
-_CsvHeader: TypeAlias = tuple[list[str], list[bool], str, bool]
+_CsvHeader: TypeAlias = tuple[list[str], list[bool], str, bool, list[str]]
 
 @final
 class CsvTypes:
