@@ -134,6 +134,9 @@ class Nodes:
             **security,
             # As for a server without a configuration file, instead of Kafka's 3 seconds.
             "group.initial.rebalance.delay.ms": 200,
+            # One coordinator on each node. The first group or transaction waits while these partitions are created.
+            "offsets.topic.num.partitions": len(self._ports),
+            "transaction.state.log.num.partitions": len(self._ports),
             "node.id": node,
             "listeners": f"{protocol}://{address},{_NODE_LISTENER}://{_HOST}:{ports.listener}",
             "advertised.listeners": f"{protocol}://{address},{_NODE_LISTENER}://{_HOST}:{ports.relay}",

@@ -77,8 +77,12 @@ class Consumer(Client):
         return cast(Record, await run(next(self._native)))
 
     @documented_by(Native)
+    def until_end(self) -> AsyncIterator[Record]:
+        return _Loop(self, functools.partial(self._native._next_before_end, Native._loop_ends()))
+
+    @documented_by(Native)
     def until_idle(self, timeout: Duration = 1) -> AsyncIterator[Record]:
-        return _UntilIdle(self, seconds("timeout", timeout))
+        return _Loop(self, functools.partial(self._native._next_unless_idle, seconds("timeout", timeout)))
 
     def _subscribe(self, *args: Any, **keywords: Any) -> None:
         for name in ("on_assign", "on_revoke", "on_lost"):
@@ -161,22 +165,22 @@ class Consumer(Client):
         return cast(Native, self._native).group_metadata
 
 
-class _UntilIdle:
-    """The loop of `until_idle`. Not an asynchronous generator, which a cancellation would end."""
+class _Loop:
+    """The loop of `until_end` or `until_idle`. Not an asynchronous generator, which a cancellation would end."""
 
-    def __init__(self, consumer: Consumer, timeout: float) -> None:
+    def __init__(self, consumer: Consumer, step: Callable[[], Any]) -> None:
         self._consumer = consumer
-        self._timeout = timeout
+        self._step = step
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> Record:
-        native = self._consumer._native
-        record: Record | None = native._next_ready()
-        if record is None:
-            self._consumer._callbacks.forbid_poll()
-            record = await run(native._next_unless_idle(self._timeout))
+        result = self._step()
+        if type(result) is Record:
+            return result
+        self._consumer._callbacks.forbid_poll()
+        record: Record | None = await run(result)
         if record is None:
             raise StopAsyncIteration
         return record

@@ -76,3 +76,25 @@ async def run(operation: Any) -> Any:
         waiting.operations.pop(number, None)
         # Cancel it explicitly, because a traceback would otherwise keep the operation alive, with its locks.
         operation.cancel()
+
+
+async def run_after_effect(operation: Any) -> None:
+    """Runs the last wait of a call that has already had its effect, and so must not raise `CancelledError`.
+
+    A cancellation ends the wait, and is repeated at the task's next one, as if it had arrived a little later.
+    """
+    task = asyncio.current_task()
+    if task is None:
+        return
+    requests = task.cancelling()
+    try:
+        await run(operation)
+    except asyncio.CancelledError as error:
+        task.get_loop().call_soon(_cancel_again, task, requests, error.args)
+
+
+def _cancel_again(task: asyncio.Task[Any], earlier_requests: int, message: tuple[Any, ...]) -> None:
+    # A block such as that of `asyncio.timeout` withdraws its request when it ends.
+    if not task.done() and task.cancelling() > earlier_requests:
+        task.uncancel()
+        task.cancel(*message)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import weakref
 from collections.abc import Callable, Generator, Mapping
 from contextlib import AbstractAsyncContextManager, suppress
 from types import TracebackType
@@ -15,7 +16,7 @@ from headwater._headwater import Delivery, RecordMetadata
 from headwater._headwater import Producer as Native
 from headwater.aio._client import Client, awaited, can_wait, documented_by, immediate, serializers
 from headwater.aio._consumer import Consumer
-from headwater.aio._loop import run
+from headwater.aio._loop import run, run_after_effect
 from headwater.errors import HeadwaterError, MisuseError
 
 if TYPE_CHECKING:
@@ -57,6 +58,7 @@ class Producer(Client):
         self._native = Native(cluster, config=config, **settings)
         self._native._use_asyncio()
         self._transactions: _Transactions | None = None
+        self._last_in_queue: weakref.ref[asyncio.Task[Any]] | None = None
 
     # These two run once per record. Python looks up each keyword-only default in a dict, which would double the cost
     # of the coroutine. So `_` stands for the `*` of the public signature.
@@ -76,7 +78,7 @@ class Producer(Client):
             raise TypeError("Producer.produce() takes only `topic` and `value` by position")
         operation = self._native._produce(topic, value, key, headers, partition, timestamp, on_delivery)
         if operation is not None:
-            await run(operation)
+            await self._append_in_turn(topic, operation)
 
     async def _send(  # noqa: PLR0917
         self,
@@ -91,7 +93,20 @@ class Producer(Client):
         if _ is not ...:
             raise TypeError("Producer.send() takes only `topic` and `value` by position")
         result = self._native._send(topic, value, key, headers, partition, timestamp)
-        return result if type(result) is Delivery else await run(result)
+        return result if type(result) is Delivery else await self._append_in_turn(topic, result)
+
+    async def _produce_many(self, topic: str, *args: Any, **keywords: Any) -> Any:
+        return await self._append_in_turn(topic, self._native.produce_many(topic, *args, **keywords))
+
+    async def _append_in_turn(self, topic: str, operation: Any) -> Any:
+        """Runs a call that takes a place in the queue of its topic. `queue.rs` explains why tasks step aside."""
+        task = asyncio.current_task()
+        is_looping = self._last_in_queue is not None and self._last_in_queue() is task
+        result = await run(operation)
+        if is_looping and (pause := self._native._step_aside(topic)) is not None:
+            await run_after_effect(pause)
+        self._last_in_queue = weakref.ref(task) if task else None
+        return result
 
     async def _send_file(self, topic: str, files: Any, **options: Any) -> int:
         transfer = await asyncio.to_thread(Transfer, self._native, topic, files, **options)
@@ -113,7 +128,7 @@ class Producer(Client):
 
     produce = awaited(Native.produce, _produce)
     send = awaited(Native.send, _send)
-    produce_many = awaited(Native.produce_many)
+    produce_many = awaited(Native.produce_many, _produce_many)
     send_arrow = awaited(Native.send_arrow)
     send_file = awaited(Native.send_file, _send_file)
     poll = awaited(Native.poll)

@@ -6,8 +6,8 @@
 mod close;
 mod forgotten;
 mod formats;
-mod idle;
 pub(crate) mod listener;
+mod loops;
 mod poll;
 pub(crate) mod poll_arrow;
 pub(crate) mod poll_warning;
@@ -37,6 +37,7 @@ use tokio::sync::Notify;
 use crate::call::{Client, Outcome, Style, call};
 use crate::consumer::forgotten::Member;
 use crate::consumer::listener::Listener;
+use crate::consumer::loops::LoopEnds;
 use crate::consumer::poll::deadline;
 use crate::consumer::poll_arrow::{Decoding, poll_arrow};
 use crate::consumer::poll_warning::PollWarning;
@@ -245,7 +246,7 @@ impl Consumer {
             let Some(turn) = this.turn(py, deadline).await? else { return tuples::records(py, Vec::new()) };
             let mut records = this.ahead.take(max_records, |record| record.clone_ref(py));
             if records.is_empty() {
-                records = this.poll_records(py, turn, max_records, deadline).await?;
+                records = this.poll_records(py, turn, max_records, deadline, None).await?;
             }
             tuples::records(py, records)
         })
@@ -281,7 +282,7 @@ impl Consumer {
         }
         call(slf, async move |py, this| {
             loop {
-                if let Some(record) = this.next_record(py, deadline(None)).await? {
+                if let Some(record) = this.next_record(py, deadline(None), None).await? {
                     return Ok(record);
                 }
             }
@@ -290,11 +291,26 @@ impl Consumer {
 
     #[pyo3(signature = (timeout=IDLE_TIMEOUT))]
     fn until_idle<'py>(slf: &Bound<'py, Self>, timeout: Timeout) -> PyResult<Bound<'py, PyAny>> {
-        let py = slf.py();
-        let arguments = (slf.getattr("_next_unless_idle")?, timeout.0.as_secs_f64());
-        let next = py.import("functools")?.call_method1("partial", arguments)?;
-        // Unlike a generator, this iterator can continue after an exception.
-        py.import("builtins")?.call_method1("iter", (next, py.None()))
+        loops::iterator(&slf.getattr("_next_unless_idle")?, timeout.0.as_secs_f64().into_py_any(slf.py())?)
+    }
+
+    fn until_end<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
+        loops::iterator(&slf.getattr("_next_before_end")?, Self::_loop_ends().into_py_any(slf.py())?)
+    }
+
+    #[staticmethod]
+    fn _loop_ends() -> LoopEnds {
+        LoopEnds::default()
+    }
+
+    fn _next_before_end(slf: &Bound<'_, Self>, ends: Py<LoopEnds>) -> Outcome {
+        if ends.get().are_known()
+            && let Some(record) = slf.get()._next_ready(slf.py())?
+        {
+            return Ok(record.into_any());
+        }
+        slf.get().check_open(slf.py())?;
+        call(slf, async move |py, this| this.next_before_end(py, ends.get()).await)
     }
 
     fn _next_unless_idle(slf: &Bound<'_, Self>, timeout: Timeout) -> Outcome {

@@ -11,7 +11,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use headwater_arrow::DecodeLimit;
-use headwater_client::{ClientError, DecodeStop, FetchedPartition, PollLimits, Polled};
+use headwater_client::{ClientError, DecodeStop, EndOffsets, FetchedPartition, PollLimits, Polled};
 use pyo3::exceptions::{PyBaseException, PyException};
 use pyo3::prelude::*;
 use tokio::sync::MutexGuard;
@@ -56,13 +56,14 @@ impl Consumer {
         &self,
         py: Python<'_>,
         deadline: Instant,
+        ends: Option<&EndOffsets>,
     ) -> PyResult<Option<Py<Record>>> {
         let Some(turn) = self.turn(py, deadline).await? else { return Ok(None) };
         let take = || self.ahead.take_one(|record| record.clone_ref(py));
         if let Some(record) = take() {
             return Ok(Some(record));
         }
-        self.ahead.extend(self.poll_records(py, turn, RECORDS_MAX, deadline).await?);
+        self.ahead.extend(self.poll_records(py, turn, RECORDS_MAX, deadline, ends).await?);
         Ok(take())
     }
 
@@ -73,6 +74,7 @@ impl Consumer {
         mut turn: Turn<'_>,
         records: usize,
         deadline: Instant,
+        ends: Option<&EndOffsets>,
     ) -> PyResult<Vec<Py<Record>>> {
         if turn.0.as_mut().and_then(|decoding| decoding.take()).is_some() {
             self.rewind_unread(py)?;
@@ -81,7 +83,7 @@ impl Consumer {
         self.ahead.begin_poll().map_err(raise)?;
         let DecodeLimit(mut bytes_left) = self.limit();
         let limits = PollLimits { records, bytes: BYTES_MAX.min(bytes_left / 4) };
-        let fetched = self.poll_fetched(py, limits, deadline).await?;
+        let fetched = self.poll_fetched(py, limits, deadline, ends).await?;
         let decoded = self.ahead.decode(&fetched, records.min(1024), |piece, into| {
             let topic = self.topic_name(py, &piece.topic);
             match decode(py, piece, &topic, &self.deserializers, into, &mut bytes_left) {
@@ -97,11 +99,14 @@ impl Consumer {
     }
 
     /// Waits for records of any partition. Polling again after the listener acknowledges the new assignment.
+    ///
+    /// With `ends`, it only returns records before them, and also stops waiting at them or after a rebalance event.
     pub(super) async fn poll_fetched(
         &self,
         py: Python<'_>,
         limits: PollLimits,
         deadline: Instant,
+        ends: Option<&EndOffsets>,
     ) -> PyResult<Vec<FetchedPartition>> {
         if self.inner.reads_nothing() {
             let message = "the consumer has nothing to read: pass topics to Consumer(), or call subscribe() or assign()";
@@ -111,7 +116,11 @@ impl Consumer {
         let _polling = self.member.as_ref().map(|member| member.polling());
         self.ahead.set_polled(&[]);
         self.notify_listener(py).await?;
-        let mut polled = self.inner.try_poll(limits).map_err(|error| error.into_py_err(py))?;
+        let mut polled = match ends {
+            None => self.inner.try_poll(limits).map_err(|error| error.into_py_err(py))?,
+            Some(_) => Polled::default(),
+        };
+        let mut is_last = false;
         loop {
             let Polled { partitions, events, loss } = polled;
             if !partitions.is_empty() {
@@ -137,10 +146,17 @@ impl Consumer {
             }
             self.warning.explain_start(py, &self.style, &self.inner, now()).await?;
             let left = deadline.saturating_duration_since(now());
-            if left.is_zero() {
+            if is_last || (left.is_zero() && ends.is_none()) {
                 return Ok(partitions);
             }
-            let mut poll = pin!(self.inner.poll(limits, left.min(CHECK_INTERVAL)));
+            is_last = ends.is_some();
+            let timeout = left.min(CHECK_INTERVAL);
+            let mut poll = pin!(async {
+                match ends {
+                    None => self.inner.poll(limits, timeout).await,
+                    Some(ends) => self.inner.poll_before(ends, limits, timeout).await,
+                }
+            });
             // Return no records once `close` has begun, because its last commit would include them.
             let while_open = poll_fn(|context| {
                 if self.closing.load(Ordering::Relaxed) {

@@ -219,7 +219,7 @@ pub(super) async fn poll_arrow(
                 let is_sample = rows < SAMPLE_RECORDS && consumer.state().formats.needs_sample(&table);
                 let records = if is_sample { SAMPLE_RECORDS } else { rows };
                 let limits = PollLimits { records, bytes: POLL_BYTES.min(table.decoding.limit.0 / 4) };
-                let fetched = consumer.poll_fetched(py, limits, deadline).await?;
+                let fetched = consumer.poll_fetched(py, limits, deadline, None).await?;
                 let first = consumer.ahead.begin_decoding(FirstOffsets::of_poll(&fetched));
                 if let Some(slot) = slot
                     && !fetched.is_empty()

@@ -18,6 +18,7 @@ use pyo3::types::{PyBytes, PyList, PyString, PyTuple, PyType};
 
 use super::share::Lock;
 use crate::convert::serializer::Serializer;
+use crate::convert::size_limit::SizeLimit;
 use crate::convert::{bytes_like, json};
 use crate::display;
 use crate::errors::{IntoPyErr, misuse};
@@ -224,7 +225,8 @@ impl Record {
             name: append(name.as_bytes()),
             value: value.map_or(NULL, |value| append(&value)),
         };
-        let headers = Some(bytes_like::headers(headers)?.into_iter().map(header).collect());
+        let headers =
+            Some(bytes_like::headers(headers, SizeLimit::OF_KAFKA)?.into_iter().map(header).collect());
         let source = TopicPartition { topic: topic.to_str()?.into(), partition };
         let batch = Batch {
             data: data.into(),
@@ -303,7 +305,7 @@ impl Record {
             }
             Field::Deserialized(object) => object.bind(py),
         };
-        match bytes_like::bytes_like(object)? {
+        match bytes_like::bytes_like(object, SizeLimit::OF_KAFKA)? {
             Some(value) => self.parse_json(py, &value).map(Some),
             None if object.is_none() => Ok(None),
             None => {

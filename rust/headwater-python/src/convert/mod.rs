@@ -9,5 +9,6 @@ pub(crate) mod json;
 pub(crate) mod kerberos;
 pub(crate) mod offset_spec;
 pub(crate) mod serializer;
+pub(crate) mod size_limit;
 pub(crate) mod tokens;
 pub(crate) mod tuples;

@@ -32,6 +32,7 @@ use crate::convert::cluster;
 use crate::convert::duration::Timeout;
 use crate::convert::offset_spec::read_timestamp;
 use crate::convert::serializer::Serializer;
+use crate::convert::size_limit::SizeLimit;
 use crate::convert::tuples::{read_group_metadata, read_offsets};
 use crate::errors::{ExceptionClass, IntoPyErr, not_appended};
 use crate::producer::delivery::{Delivery, Reports};
@@ -199,6 +200,19 @@ impl Producer {
         Self::send(slf, topic, value, key, headers, partition, timestamp)
     }
 
+    fn _step_aside(slf: &Bound<'_, Self>, topic: String) -> Outcome {
+        if !slf.get().queue.has_calls_for(&topic) {
+            return Ok(slf.py().None());
+        }
+        call(slf, async move |py, this| {
+            let emptied = async {
+                this.queue.emptied(&topic).await;
+                Ok::<_, PyErr>(())
+            };
+            this.style.wait(py, emptied).await
+        })
+    }
+
     #[pyo3(signature = (topic, values, keys=None, *, partition=None, timestamps=None))]
     fn produce_many(
         slf: &Bound<'_, Self>,
@@ -213,6 +227,7 @@ impl Producer {
             this.check_open(py)?;
             let name = topic.bind(py);
             let topic = this.topic(topic.bind(py))?;
+            let limit = SizeLimit::new(this.inner.config(), topic.name());
             let mut since = Some(now());
             let _place = this.turn(topic.name()).await;
             let mut keys = keys.map(|keys| keys.bind(py).try_iter()).transpose()?;
@@ -226,13 +241,14 @@ impl Producer {
                     }
                     _ => None,
                 };
-                let [key, value, headers] = this.serialized(name, [key, Some(value?), None])?;
+                let [key, value, headers] = this.serialized(name, [key, Some(value?), None], limit)?;
                 let parts = RecordArguments::new(
                     key.as_ref(),
                     value.as_ref(),
                     headers.as_ref(),
                     partition,
                     timestamp,
+                    limit,
                 )?;
                 let receipt = Receipt::Callback(None);
                 let since = since.take();
@@ -482,6 +498,7 @@ impl Producer {
         &self,
         topic: &Bound<'py, PyString>,
         [key, value, mut given]: [Option<Bound<'py, PyAny>>; 3],
+        limit: SizeLimit<'_>,
     ) -> PyResult<[Option<Bound<'py, PyAny>>; 3]> {
         if self.key_serializer.is_none() && self.value_serializer.is_none() {
             return Ok([key, value, given]);
@@ -489,11 +506,11 @@ impl Producer {
         let mut apply = |with: &Option<Serializer>, part, what| match (with, part) {
             (Some(with), Some(part)) => {
                 let made = with.call(part, topic, || {
-                    let copy = PyList::new(topic.py(), headers(given.as_ref())?)?;
+                    let copy = PyList::new(topic.py(), headers(given.as_ref(), limit)?)?;
                     given = Some(copy.clone().into_any());
                     Ok(copy)
                 })?;
-                check_serialized(&made, what)?;
+                check_serialized(&made, what, limit)?;
                 Ok::<_, PyErr>(Some(made))
             }
             (_, part) => Ok(part),
@@ -518,10 +535,17 @@ impl Producer {
         let this = slf.get();
         this.check_open(py)?;
         let topic = this.topic(name)?;
-        let [key, value, headers] = this.serialized(name, fields)?;
+        let limit = SizeLimit::new(this.inner.config(), topic.name());
+        let [key, value, headers] = this.serialized(name, fields, limit)?;
         let timestamp = timestamp.map(|at| read_timestamp("timestamp", at)).transpose()?;
-        let parts =
-            RecordArguments::new(key.as_ref(), value.as_ref(), headers.as_ref(), partition, timestamp)?;
+        let parts = RecordArguments::new(
+            key.as_ref(),
+            value.as_ref(),
+            headers.as_ref(),
+            partition,
+            timestamp,
+            limit,
+        )?;
         if !this.style.should_yield()
             && !this.queue.has_calls_for(topic.name())
             && let Some(result) = this.try_append(py, &topic, &parts, &receipt)?
@@ -747,11 +771,12 @@ impl<'a> RecordArguments<'a> {
         of: Option<&Bound<'_, PyAny>>,
         partition: Option<i32>,
         timestamp: Option<i64>,
+        limit: SizeLimit<'_>,
     ) -> PyResult<Self> {
         Ok(Self {
-            key: key.map(key_bytes).transpose()?.flatten(),
-            value: value.map(value_bytes).transpose()?.flatten(),
-            headers: headers(of)?,
+            key: key.map(|key| key_bytes(key, limit)).transpose()?.flatten(),
+            value: value.map(|value| value_bytes(value, limit)).transpose()?.flatten(),
+            headers: headers(of, limit)?,
             partition,
             timestamp,
         })

@@ -3,16 +3,18 @@
 //! A record counts once its `produce` or `send` has returned, so its producer knows the topic and the cluster. Failed
 //! records stay with their producer, which reports them. Transactions, callbacks and background work never wait.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
-use headwater_client::{Client, ClientError, Producer};
+use headwater_client::{Client, ClientError, Consumer, Producer};
 use headwater_copier::Selection;
 use headwater_error::Explain;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::PyList;
 
+use crate::call::Style;
 use crate::errors::{ExceptionClass, IntoPyErr};
 use crate::producer::open_producers::{self, DELIVERY_TIMEOUT};
 use crate::tables::snapshot::is_backup;
@@ -26,6 +28,17 @@ type Pending = (Arc<Producer>, Arc<str>);
 pub(crate) fn wait_for_topic(py: Python<'_>, origin: &Origin, topic: &str) -> PyResult<()> {
     let pending = pending(py, &|name| name == topic);
     if pending.is_empty() { Ok(()) } else { wait_for(py, origin, &pending) }
+}
+
+/// Waits for the records of a consumer's topics, or of all topics while its pattern has matched none.
+pub(crate) async fn wait_for_consumer(py: Python<'_>, style: &Style, consumer: &Consumer) -> PyResult<()> {
+    let mut topics = BTreeSet::from_iter(consumer.subscription());
+    topics.extend(consumer.assignment().into_iter().map(|partition| partition.topic));
+    let pending = pending(py, &|name| topics.is_empty() || topics.contains(name));
+    if pending.is_empty() || is_exempt(py)? {
+        return Ok(());
+    }
+    style.wait(py, deliver(consumer.client(), &pending)).await
 }
 
 /// Waits for the records of the topics with these names or patterns, before a thread in the background reads them.
@@ -67,6 +80,10 @@ fn exemption(py: Python<'_>) -> PyResult<&Bound<'_, PyAny>> {
     Ok(VARIABLE.get_or_try_init(py, create)?.bind(py))
 }
 
+fn is_exempt(py: Python<'_>) -> PyResult<bool> {
+    exemption(py)?.call_method1("get", (false,))?.is_truthy()
+}
+
 fn pending(py: Python<'_>, is_read: &dyn Fn(&str) -> bool) -> Vec<Pending> {
     let mut pending = Vec::new();
     for producer in open_producers::without_transactions(py) {
@@ -79,7 +96,7 @@ fn pending(py: Python<'_>, is_read: &dyn Fn(&str) -> bool) -> Vec<Pending> {
 fn wait_for(py: Python<'_>, origin: &Origin, pending: &[Pending]) -> PyResult<()> {
     let cluster = origin.cluster.bind(py);
     let is_offline = is_backup(cluster) || directory(cluster)?.is_some();
-    if is_offline || exemption(py)?.call_method1("get", (false,))?.is_truthy()? {
+    if is_offline || is_exempt(py)? {
         return Ok(());
     }
     origin.connected(py, |connection| wait(py, deliver(connection.sources.client(), pending)))

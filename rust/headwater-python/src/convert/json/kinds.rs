@@ -28,6 +28,7 @@ pub(super) enum Kind {
     Decimal,
     Uuid,
     DateTime,
+    ExactDateTime,
     Date,
     Time,
     TimeDelta,
@@ -36,6 +37,7 @@ pub(super) enum Kind {
     NumpyTime,
     NumpyScalar,
     NumpyArray,
+    ExactNumpyArray,
     Enum,
     Mapping,
     Items,
@@ -124,7 +126,11 @@ impl Kind {
                 && let Some(base) = module.getattr_opt(name)?
                 && class.is_subclass(&base)?
             {
-                return Ok(kind.clone());
+                return Ok(match kind {
+                    Self::DateTime if class.is(&base) => Self::ExactDateTime,
+                    Self::NumpyArray if class.is(&base) => Self::ExactNumpyArray,
+                    _ => kind.clone(),
+                });
             }
         }
         Ok(Self::Unsupported)

@@ -3,70 +3,58 @@
 //! Values are spelled as by `send_arrow`, with one exception: a NaN is null, because pandas and NumPy use it for a
 //! missing value. The exact classes that JSON has are written directly, and all others by their [`Kind`].
 
+mod arrays;
+mod decode;
 mod kinds;
 mod models;
 mod times;
 
 use std::collections::HashSet;
+use std::ptr;
 
 use headwater_arrow::send::spelling::{self, OutOfRange};
 use headwater_error::{Explain, Explanation};
-use pyo3::intern;
 use pyo3::prelude::*;
-use pyo3::sync::PyOnceLock;
-use pyo3::types::{IntoPyDict, PyBool, PyBytes, PyDict, PyFloat, PyInt, PyList, PyString};
+use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PyList, PyString};
+use pyo3::{Borrowed, PyTypeInfo, ffi, intern};
 
+pub(crate) use self::decode::decode;
 use self::kinds::Kind;
+use crate::convert::bytes_like::byte_count;
+use crate::convert::size_limit::SizeLimit;
 use crate::errors::misuse;
 
 /// Limits the stack, and ends an object that contains itself.
 const DEPTH_MAX: usize = 128;
-/// No record can be longer. A few lists that share their items can stand for far more.
-const LENGTH_MAX: usize = i32::MAX as usize;
 /// Most values fit into this without growing their buffer.
-const LENGTH_USUAL: usize = 512;
+const LENGTH_USUAL: usize = 1024;
 /// A decimal with a larger exponent than any of Arrow's keeps it, instead of being filled with zeros.
 const DECIMAL_DIGITS_MAX: u64 = 76;
 /// The most steps of a path that an error shows.
 const STEPS_SHOWN: usize = 8;
 
 /// Returns the JSON of a record's value. A missing value is an error, because readers take `null` for a tombstone.
-pub(crate) fn encode_value(value: &Bound<'_, PyAny>) -> PyResult<Vec<u8>> {
-    let mut writer = Writer::with_capacity(LENGTH_USUAL);
-    writer.value(value).map_err(|failure| failure.into_error(value.py(), "value"))?;
+pub(crate) fn encode_value(value: &Bound<'_, PyAny>, limit: SizeLimit<'_>) -> PyResult<Vec<u8>> {
+    let mut writer = Writer { out: Vec::with_capacity(LENGTH_USUAL), ..Writer::new(limit.bytes) };
+    writer.value(value).map_err(|failure| failure.into_error(value.py(), "value", limit))?;
     if writer.out == b"null" {
         let hint = "skip it, or send it as a field of a dict; to delete the key, send None";
         let failure = Failure::new("is missing (NaN, NaT or NA), which would delete its key", hint);
-        return Err(failure.into_error(value.py(), "value"));
+        return Err(failure.into_error(value.py(), "value", limit));
     }
     Ok(writer.out)
 }
 
 /// Returns the bytes of a record's key: the text of a scalar, or else JSON. A missing value is no key.
-pub(crate) fn encode_key(key: &Bound<'_, PyAny>) -> PyResult<Option<Vec<u8>>> {
-    key_text(key, 0).map_err(|failure| failure.into_error(key.py(), "key"))
+pub(crate) fn encode_key(key: &Bound<'_, PyAny>, limit: SizeLimit<'_>) -> PyResult<Option<Vec<u8>>> {
+    key_text(key, Writer::new(limit.bytes)).map_err(|failure| failure.into_error(key.py(), "key", limit))
 }
 
-/// Parses JSON, in which a bare `NaN` is null.
-pub(crate) fn decode<'py>(py: Python<'py>, text: &[u8]) -> PyResult<Bound<'py, PyAny>> {
-    static DECODE: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-    let decode = DECODE.get_or_try_init(py, || {
-        let words =
-            [("NaN", None), ("Infinity", Some(f64::INFINITY)), ("-Infinity", Some(f64::NEG_INFINITY))];
-        let options = [("parse_constant", words.into_py_dict(py)?.getattr("get")?)].into_py_dict(py)?;
-        let decoder = py.import("json")?.call_method("JSONDecoder", (), Some(&options))?;
-        decoder.getattr("decode").map(Bound::unbind)
-    })?;
-    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
-    decode.bind(py).call1((PyString::from_bytes(py, text)?,))
-}
-
-fn key_text(key: &Bound<'_, PyAny>, depth: usize) -> Result<Option<Vec<u8>>, Failure> {
+fn key_text(key: &Bound<'_, PyAny>, mut writer: Writer) -> Result<Option<Vec<u8>>, Failure> {
     if let Ok(number) = key.cast::<PyFloat>() {
         let number = number.value();
         return Ok((!number.is_nan()).then(|| spelling::float_key(number).into_bytes()));
     }
-    let mut writer = Writer { depth, ..Writer::with_capacity(0) };
     writer.value(key)?;
     Ok(match writer.out.as_slice() {
         b"null" => None,
@@ -88,11 +76,17 @@ enum Cause {
     /// The message continues a sentence that starts with the path of the value.
     Rejected(Explanation),
     Raised(PyErr),
+    TooLarge,
 }
 
 impl Failure {
     fn new(problem: &str, hint: &str) -> Self {
         Self(Box::new(FailureAt { cause: Cause::Rejected(problem.with_hint(hint)), steps: Vec::new() }))
+    }
+
+    #[cold]
+    fn too_large() -> Self {
+        Self(Box::new(FailureAt { cause: Cause::TooLarge, steps: Vec::new() }))
     }
 
     #[cold]
@@ -102,12 +96,13 @@ impl Failure {
     }
 
     #[cold]
-    fn into_error(self, py: Python<'_>, part: &str) -> PyErr {
+    fn into_error(self, py: Python<'_>, part: &str, limit: SizeLimit<'_>) -> PyErr {
         let FailureAt { cause, steps } = *self.0;
         let shown: String = steps.iter().rev().take(STEPS_SHOWN).map(String::as_str).collect();
         let more = if steps.len() > STEPS_SHOWN { "…" } else { "" };
         let start = format!("cannot send the {part} as JSON: `{part}{shown}{more}` ");
         match cause {
+            Cause::TooLarge => limit.exceeded(py),
             Cause::Rejected(problem) => misuse(py, &problem.between(&start, "")),
             Cause::Raised(error) => {
                 error.value(py).call_method1("add_note", (format!("{start}raised this error"),)).ok();
@@ -132,29 +127,53 @@ impl From<OutOfRange> for Failure {
 struct Writer {
     out: Vec<u8>,
     depth: usize,
+    length_max: usize,
 }
 
 impl Writer {
-    fn with_capacity(capacity: usize) -> Self {
-        Self { out: Vec::with_capacity(capacity), depth: 0 }
+    fn new(length_max: usize) -> Self {
+        Self { out: Vec::new(), depth: 0, length_max }
+    }
+
+    /// Fails if `length` more bytes are too many.
+    #[inline]
+    fn check_room(&self, length: usize) -> Result<(), Failure> {
+        if self.out.len().saturating_add(length) > self.length_max {
+            Err(Failure::too_large())
+        } else {
+            Ok(())
+        }
     }
 
     #[inline]
     fn value(&mut self, value: &Bound<'_, PyAny>) -> Result<(), Failure> {
-        if let Ok(text) = value.cast_exact::<PyString>() {
-            spelling::text(&mut self.out, text.to_str()?);
+        if self.scalar(value)? { Ok(()) } else { self.nested(value) }
+    }
+
+    /// Writes the usual strings, numbers and constants, and returns false for anything else. Only a failure can run
+    /// Python code.
+    #[inline(always)]
+    fn scalar(&mut self, value: &Bound<'_, PyAny>) -> Result<bool, Failure> {
+        if let Some(text) = exact::<PyString>(value) {
+            self.text(text.to_str()?)?;
         } else if value.is_exact_instance_of::<PyInt>() {
-            self.integer(value)?;
-        } else if let Ok(number) = value.cast_exact::<PyFloat>() {
+            let mut overflow = 0;
+            // SAFETY: the object is a live `int`, for which the call cannot fail.
+            let small = unsafe { ffi::PyLong_AsLongLongAndOverflow(value.as_ptr(), &raw mut overflow) };
+            if overflow != 0 {
+                return Ok(false);
+            }
+            spelling::integer(&mut self.out, small);
+        } else if let Some(number) = exact::<PyFloat>(value) {
             self.double(number.value());
-        } else if let Ok(flag) = value.cast_exact::<PyBool>() {
-            self.out.extend_from_slice(if flag.is_true() { b"true" } else { b"false" });
+        } else if let Some(flag) = exact::<PyBool>(value) {
+            self.flag(flag.is_true());
         } else if value.is_none() {
             self.null();
         } else {
-            self.nested(value)?;
+            return Ok(false);
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Writes a value that can contain others, or that is converted to another one.
@@ -163,13 +182,10 @@ impl Writer {
             let problem = format!("is nested more than {DEPTH_MAX} levels deep");
             return Err(Failure::new(&problem, "check whether it contains itself"));
         }
-        if self.out.len() > LENGTH_MAX {
-            return Err(Failure::new("comes after more than 2 GiB", "send several smaller records"));
-        }
         self.depth += 1;
-        if let Ok(dict) = value.cast_exact::<PyDict>() {
+        if let Some(dict) = exact::<PyDict>(value) {
             self.dict(dict)?;
-        } else if let Ok(list) = value.cast_exact::<PyList>() {
+        } else if let Some(list) = exact::<PyList>(value) {
             self.array(list.iter().map(Ok))?;
         } else {
             self.by_kind(value)?;
@@ -183,17 +199,19 @@ impl Writer {
         let py = value.py();
         match Kind::of(&value.get_type())? {
             Kind::Missing => self.null(),
-            Kind::Text => spelling::text(&mut self.out, value.extract()?),
+            Kind::Text => self.text(value.extract()?)?,
             Kind::Integer => self.integer(value)?,
             Kind::Double => self.double(value.extract()?),
             Kind::Float => self.float(value.extract()?),
             Kind::Bytes => {
+                self.check_room(byte_count(value)?)?;
                 let bytes = py.get_type::<PyBytes>().call1((value,))?;
                 spelling::bytes(&mut self.out, bytes.extract().map_err(PyErr::from)?);
             }
             Kind::Decimal => self.decimal(value)?,
             Kind::Uuid => spelling::text(&mut self.out, value.str()?.to_str()?),
             Kind::DateTime => self.datetime(value)?,
+            Kind::ExactDateTime => self.exact_datetime(value)?,
             Kind::Date => self.date(value)?,
             Kind::Time => self.time(value)?,
             Kind::TimeDelta => self.timedelta(value)?,
@@ -202,6 +220,7 @@ impl Writer {
             Kind::NumpyTime => self.numpy_time(value, false)?,
             Kind::NumpyScalar => self.value(&value.call_method0(intern!(py, "item"))?)?,
             Kind::NumpyArray => self.numpy_array(value)?,
+            Kind::ExactNumpyArray => self.exact_numpy_array(value)?,
             Kind::Enum => self.value(&value.getattr(intern!(py, "value"))?)?,
             Kind::Mapping => self.value(&py.get_type::<PyDict>().call1((value,))?)?,
             Kind::Items => self.array(value.try_iter()?)?,
@@ -224,6 +243,17 @@ impl Writer {
     }
 
     #[inline]
+    fn flag(&mut self, is_true: bool) {
+        if is_true { self.out.extend_from_slice(b"true") } else { self.out.extend_from_slice(b"false") }
+    }
+
+    #[inline]
+    fn text(&mut self, text: &str) -> Result<(), Failure> {
+        self.check_room(text.len())?;
+        spelling::text(&mut self.out, text);
+        Ok(())
+    }
+
     fn integer(&mut self, value: &Bound<'_, PyAny>) -> Result<(), Failure> {
         match value.extract() {
             Ok(small) => spelling::integer(&mut self.out, small),
@@ -257,27 +287,13 @@ impl Writer {
         Ok(())
     }
 
-    fn numpy_array(&mut self, array: &Bound<'_, PyAny>) -> Result<(), Failure> {
-        let py = array.py();
-        let code = array.getattr(intern!(py, "dtype"))?.getattr(intern!(py, "char"))?;
-        // `tolist` is much faster, but it turns nanoseconds into integers, and adds digits to short floats.
-        if !matches!(code.extract()?, "M" | "m" | "e" | "f") {
-            return self.value(&array.call_method0(intern!(py, "tolist"))?);
-        }
-        match array.try_iter() {
-            Ok(items) => self.array(items),
-            // An array without dimensions holds one value.
-            Err(_) => self.value(&array.get_item(())?),
-        }
-    }
-
     fn array<'py>(
         &mut self,
         items: impl Iterator<Item = PyResult<Bound<'py, PyAny>>>,
     ) -> Result<(), Failure> {
         self.out.push(b'[');
         for (index, item) in items.enumerate() {
-            self.separate(index);
+            self.separate(index)?;
             self.value(&item?).map_err(|failure| failure.inside(format!("[{index}]")))?;
         }
         self.out.push(b']');
@@ -288,29 +304,48 @@ impl Writer {
         self.out.push(b'{');
         for (index, name) in names.iter().enumerate() {
             let name = name.bind(object.py());
-            self.name(index, name.to_str()?);
+            self.name(index, name.to_str()?)?;
             self.value(&object.getattr(name)?).map_err(|failure| failure.inside(format!(".{name}")))?;
         }
         self.out.push(b'}');
         Ok(())
     }
 
+    /// Borrows keys and scalars from the dict: in Python's stable interface, each change of a reference count is a call.
     fn dict(&mut self, dict: &Bound<'_, PyDict>) -> Result<(), Failure> {
+        let py = dict.py();
+        let changed = || Failure::new("changed while it was written", "send a copy");
         let length = dict.len();
         let mut converted = None;
+        let mut position = 0;
         self.out.push(b'{');
-        // Other threads can run while a value is written, and the iterator panics if it continues after a change.
-        for (index, (key, value)) in dict.iter().take(length).enumerate() {
-            match key.cast_exact::<PyString>() {
-                Ok(name) => self.name(index, name.to_str()?),
-                Err(_) => {
-                    let name = self.converted_name(dict, &key, converted.get_or_insert_default())?;
-                    self.name(index, &name);
+        for index in 0..length {
+            let mut key = ptr::null_mut();
+            let mut value = ptr::null_mut();
+            // SAFETY: the call checks the position against the current entries of the dict.
+            if unsafe { ffi::PyDict_Next(dict.as_ptr(), &raw mut position, &raw mut key, &raw mut value) }
+                == 0
+            {
+                return Err(changed());
+            }
+            // SAFETY: the dict keeps both alive until Python code runs. After that, only owned references are used.
+            let [key, value] = [key, value].map(|object| unsafe { Borrowed::<PyAny>::from_ptr(py, object) });
+            let has_name = key.is_exact_instance_of::<PyString>();
+            if let Some(name) = exact::<PyString>(&key) {
+                self.name(index, name.to_str()?)?;
+                if self.scalar(&value).map_err(|failure| inside_entry(failure, dict, index))? {
+                    continue;
                 }
             }
+            let [key, value] = [key, value].map(Borrowed::to_owned);
+            if !has_name {
+                let name = self.converted_name(dict, &key, converted.get_or_insert_default())?;
+                self.name(index, &name)?;
+            }
             self.value(&value).map_err(|failure| failure.inside(format!("[{key:?}]")))?;
+            // Other threads can run while such a value is written.
             if dict.len() != length {
-                return Err(Failure::new("changed while it was written", "send a copy"));
+                return Err(changed());
             }
         }
         self.out.push(b'}');
@@ -325,7 +360,8 @@ impl Writer {
         key: &Bound<'_, PyAny>,
         earlier: &mut HashSet<String>,
     ) -> Result<String, Failure> {
-        let text = key_text(key, self.depth).map_err(|failure| failure.inside(".keys()".into()))?;
+        let writer = Self { depth: self.depth, ..Self::new(self.length_max) };
+        let text = key_text(key, writer).map_err(|failure| failure.inside(".keys()".into()))?;
         let name = String::from_utf8_lossy(text.as_deref().unwrap_or(b"null")).into_owned();
         let is_also_a_key = !key.eq(&name).unwrap_or(false) && dict.contains(&name)?;
         if is_also_a_key || !earlier.insert(name.clone()) {
@@ -336,17 +372,35 @@ impl Writer {
     }
 
     #[inline]
-    fn name(&mut self, index: usize, name: &str) {
-        self.separate(index);
-        spelling::text(&mut self.out, name);
+    fn name(&mut self, index: usize, name: &str) -> Result<(), Failure> {
+        self.separate(index)?;
+        self.text(name)?;
         self.out.push(b':');
+        Ok(())
     }
 
+    /// Starts an item or a member.
     #[inline]
-    fn separate(&mut self, index: usize) {
+    fn separate(&mut self, index: usize) -> Result<(), Failure> {
         if index > 0 {
             self.out.push(b',');
         }
+        self.check_room(0)
+    }
+}
+
+/// Like `cast_exact`, but creates no error, which would take longer than writing most values.
+#[inline(always)]
+fn exact<'a, 'py, T: PyTypeInfo>(value: &'a Bound<'py, PyAny>) -> Option<&'a Bound<'py, T>> {
+    // SAFETY: the type is checked first.
+    value.is_exact_instance_of::<T>().then(|| unsafe { value.cast_unchecked() })
+}
+
+#[cold]
+fn inside_entry(failure: Failure, dict: &Bound<'_, PyDict>, index: usize) -> Failure {
+    match dict.keys().get_item(index) {
+        Ok(key) => failure.inside(format!("[{key:?}]")),
+        Err(_) => failure,
     }
 }
 

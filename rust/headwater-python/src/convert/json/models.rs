@@ -10,6 +10,7 @@ use pyo3::types::{PyDict, PyFloat, PyInt, PyList, PyString, PyType};
 
 use super::kinds::Kind;
 use super::{DECIMAL_DIGITS_MAX, DEPTH_MAX, Failure, Writer, decode};
+use crate::convert::size_limit::SizeLimit;
 use crate::provided;
 
 /// How the objects of one class are written. `pydantic_models.Model` documents the fields.
@@ -40,8 +41,8 @@ impl Model {
 /// Converts a value that Pydantic cannot write, such as a NumPy array.
 #[pyfunction]
 fn jsonable<'py>(value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
-    let mut writer = Writer::with_capacity(0);
-    writer.value(value).map_err(|failure| failure.into_error(value.py(), "field"))?;
+    let mut writer = Writer::new(SizeLimit::OF_KAFKA.bytes);
+    writer.value(value).map_err(|failure| failure.into_error(value.py(), "field", SizeLimit::OF_KAFKA))?;
     decode(value.py(), &writer.out)
 }
 
@@ -163,7 +164,10 @@ impl Writer {
         let json: &[u8] = dumped.extract().map_err(PyErr::from)?;
         match Search::default().model(object, model)? {
             Some(found) => self.replace(json, &found)?,
-            None => self.out.extend_from_slice(json),
+            None => {
+                self.check_room(json.len())?;
+                self.out.extend_from_slice(json);
+            }
         }
         Ok(())
     }
@@ -205,7 +209,7 @@ impl Writer {
     ) -> Result<(), Failure> {
         self.out.extend(json.first());
         for (index, Member { key, value }) in members.iter().enumerate() {
-            self.separate(index);
+            self.separate(index)?;
             if !key.is_empty() {
                 self.out.extend_from_slice(key);
                 self.out.push(b':');

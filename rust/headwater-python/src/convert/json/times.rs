@@ -6,7 +6,7 @@ use headwater_arrow::send::spelling;
 use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
-use pyo3::types::PyInt;
+use pyo3::types::{PyInt, PyTuple};
 
 use super::{Failure, Writer};
 
@@ -19,6 +19,7 @@ struct Epoch {
     subtract: Py<PyAny>,
     naive: Py<PyAny>,
     in_utc: Py<PyAny>,
+    utc: Py<PyAny>,
 }
 
 impl Epoch {
@@ -31,12 +32,35 @@ impl Epoch {
                 subtract: class.getattr("__sub__")?.unbind(),
                 naive: class.call1((1970, 1, 1))?.unbind(),
                 in_utc: class.call1((1970, 1, 1, 0, 0, 0, 0, module.getattr("UTC")?))?.unbind(),
+                utc: module.getattr("UTC")?.unbind(),
             })
         })
     }
 }
 
 impl Writer {
+    /// Writes a `datetime` itself. The state that it has for `pickle` gives all its fields in one call.
+    pub(super) fn exact_datetime(&mut self, value: &Bound<'_, PyAny>) -> Result<(), Failure> {
+        let py = value.py();
+        let zone = value.getattr(intern!(py, "tzinfo"))?;
+        if !zone.is_none() && !zone.is(&Epoch::get(py)?.utc) {
+            return self.datetime(value);
+        }
+        let reduced = value.call_method0(intern!(py, "__reduce__"))?;
+        let arguments = reduced.cast::<PyTuple>().map_err(PyErr::from)?.get_item(1)?;
+        let state = arguments.cast::<PyTuple>().map_err(PyErr::from)?.get_item(0)?;
+        let Ok(&[year_high, year_low, month, day, hour, minute, second, high, middle, low]) =
+            state.extract::<&[u8]>()
+        else {
+            return self.datetime(value);
+        };
+        let mut fields = [year_low, month, day, hour, minute, second].map(u32::from);
+        fields[0] += u32::from(year_high) << 8;
+        let micros = u32::from_be_bytes([0, high, middle, low]);
+        spelling::calendar_time(&mut self.out, fields, micros * 1_000, !zone.is_none());
+        Ok(())
+    }
+
     pub(super) fn datetime(&mut self, value: &Bound<'_, PyAny>) -> Result<(), Failure> {
         let py = value.py();
         let epoch = Epoch::get(py)?;

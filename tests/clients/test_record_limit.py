@@ -1,0 +1,80 @@
+"""A record that is too large is rejected before it is encoded or copied. Most of these would take terabytes."""
+
+import asyncio
+from dataclasses import dataclass
+
+import headwater
+import numpy as np
+import pytest
+from headwater import aio
+from headwater.errors import MisuseError
+
+TEXT = "x" * 10**6
+MESSAGE = r"has more than max.request.size=1048576 bytes\nhint: .*`max_request_size`"
+
+
+@dataclass
+class Pair:
+    left: object
+    right: object
+
+
+def doubled(make):
+    value = 1
+    for _ in range(60):
+        value = make(value, value)
+    return value
+
+
+def repeated(dtype):
+    return np.broadcast_to(np.zeros(1, dtype), (10**6, 10**6))
+
+
+RECORDS = {
+    "strings": lambda: {"value": {"a": [TEXT] * 10**6}},
+    "bytes": lambda: {"value": [TEXT.encode()] * 10**6},
+    "names": lambda: {"value": [{TEXT: 1}] * 10**6},
+    "converted names": lambda: {"value": {(TEXT,) * 10**6: 1}},
+    "lists": lambda: {"value": doubled(lambda *both: list(both))},
+    "dataclasses": lambda: {"value": doubled(Pair)},
+    "floats": lambda: {"value": repeated("f")},
+    "booleans": lambda: {"value": repeated("?")},
+    "empty rows": lambda: {"value": np.zeros((10**12, 0), "?")},
+    "memoryview": lambda: {"value": memoryview(repeated("B"))},
+    "nested memoryview": lambda: {"value": [memoryview(repeated("B"))]},
+    "key": lambda: {"key": [TEXT] * 10**6},
+    "headers": lambda: {"headers": [("name", TEXT)] * 10**6},
+}
+
+
+@pytest.mark.parametrize("name", RECORDS)
+def test_the_encoder_stops_at_the_limit(broker, name):
+    with headwater.Producer(broker) as producer, pytest.raises(MisuseError, match=MESSAGE) as raised:
+        producer.produce("large", **RECORDS[name]())
+    assert raised.value.code == "MESSAGE_TOO_LARGE"
+
+
+def test_each_call_has_the_limit(broker):
+    value = [TEXT] * 10**6
+
+    async def main():
+        async with aio.Producer(broker) as producer:
+            for call in (producer.produce, producer.send, producer.produce_many):
+                with pytest.raises(MisuseError, match=MESSAGE):
+                    await call("large", [value])
+
+    asyncio.run(main())
+    with headwater.Producer(broker, value_serializer=lambda _: memoryview(repeated("B"))) as producer:
+        for call in (producer.send, producer.produce_many):
+            with pytest.raises(MisuseError, match=MESSAGE):
+                call("large", [value])
+
+
+@pytest.mark.parametrize("setting", ["max.request.size", "buffer.memory"])
+def test_the_limit_follows_the_settings_and_counts_bytes_before_compression(broker, topic, read_all, setting):
+    config = {setting: 2_000_000, "compression.type": "zstd"}
+    with headwater.Producer(broker, config={"max.request.size": 9_000_000, **config}) as producer:
+        producer.produce(topic, [TEXT, TEXT[200:]])
+        with pytest.raises(MisuseError, match=f"more than {setting}=2000000"):
+            producer.produce(topic, [TEXT, TEXT])
+    assert read_all(broker, topic, 1)[0].json() == [TEXT, TEXT[200:]]
