@@ -221,9 +221,11 @@ def test_patterns_and_lists(send, write):
         ("a.json", '[{"a": ', "the file ends within a value"),
         ("a.txt", "a\n" + "x" * 1_100_000, "row 2: the record is larger than `max.request.size`"),
         ("a.parquet", "a,b\n1,2\n", "Parquet"),
+        # The footer's own count of rows is 0.
+        ("a.parquet", parquet(pa.table({"n": [1]})).replace(b"\x16\x02\x19\x1c", b"\x16\x00\x19\x1c", 1), "no rows"),
         ("a.xlsx", "PK", "CSV UTF-8"),
     ],
-    ids=range(8),
+    ids=range(9),
 )
 def test_a_file_that_cannot_be_read(send, write, records, *, name, content, problem):
     with pytest.raises(MisuseError, match=problem) as raised:

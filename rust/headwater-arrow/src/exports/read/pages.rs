@@ -34,6 +34,13 @@ impl Pages {
         footer: &Arc<ParquetMetaData>,
         batch_rows: usize,
     ) -> Result<Self, ExportError> {
+        // The reader would return none of these rows.
+        if footer.file_metadata().num_rows() == 0
+            && footer.row_groups().iter().any(|group| group.num_rows() > 0)
+        {
+            let problem = "the footer is damaged: it counts no rows, but its row groups do";
+            return Err(ParquetError::General(problem.to_owned()).into());
+        }
         let file = File { size, shared: Arc::new(Mutex::new(Shared { read, failure: None })) };
         let metadata = ArrowReaderMetadata::try_new(footer.clone(), ArrowReaderOptions::new())?;
         let stored = footer.file_metadata().schema_descr().root_schema().get_fields();
