@@ -2,6 +2,7 @@
 
 Each time includes opening the file, connecting and delivering. Polars reads the file, and `send_arrow` sends its frame.
 confluent-kafka gets the rows of `csv.DictReader` as JSON, which stay text. The sides take turns in each round.
+CPU seconds include the broker, which runs in this process.
 """
 
 from __future__ import annotations
@@ -60,20 +61,25 @@ def write(folder, flights, suffix, count):
 def compare(broker, title, sides, rows, rounds):
     """The first round only warms up."""
     seconds = {name: [] for name in sides}
+    cpu_seconds = {name: [] for name in sides}
     with headwater.Admin(broker) as admin:
         for turn, (name, send) in enumerate(itertools.chain.from_iterable([sides.items()] * (rounds + 1))):
             topic = f"{'-'.join(title.replace(',', '').split())}-{turn}"
             admin.create_topic(topic, partitions=1)
             began = time.perf_counter()
+            cpu_began = time.process_time()
             send(broker.bootstrap_servers, topic)
             seconds[name].append(time.perf_counter() - began)
+            cpu_seconds[name].append(time.process_time() - cpu_began)
             assert broker.topics[topic].count() == rows, name
             admin.delete_topics([topic])
     seconds = {name: times[1:] for name, times in seconds.items()}
     record(title, "s", seconds)
     for name, times in seconds.items():
-        ratio = median(times) / median(seconds[POLARS])
-        print(f"| {title} | {name} | {number(median(times))} | {ratio:.2f} |", flush=True)
+        wall = median(times)
+        cpu = median(cpu_seconds[name][1:])
+        figures = [wall, wall / median(seconds[POLARS]), cpu, cpu / median(cpu_seconds[POLARS][1:])]
+        print(f"| {title} | {name} | {' | '.join(map(number, figures))} |", flush=True)
 
 
 def main():
@@ -87,7 +93,7 @@ def main():
     cases = [(suffix, large, 1) for suffix in ("csv", "parquet", "jsonl")]
     cases += [("csv", 100, 1), ("csv", 30_000 // share, 1), ("parquet", 30_000 // share, 1)]
     cases += [(suffix, 10_000 // share, 500 // share) for suffix in ("csv", "jsonl")]
-    print("| Files | Sent with | Seconds | Relative to Polars |\n|---|---|--:|--:|")
+    print("| Files | Sent with | Seconds | Relative to Polars | CPU seconds | Relative |\n|---|---|--:|--:|--:|--:|")
     with tempfile.TemporaryDirectory() as root, headwater.Broker() as broker:
         for index, (suffix, rows, count) in enumerate(cases):
             write(Path(root, str(index)), flights.head(rows), suffix, count)
