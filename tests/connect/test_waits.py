@@ -9,6 +9,7 @@ import psycopg2
 import pytest
 from headwater import connect
 from headwater.connect import FileSource, MqttSource, PostgresSource, SqlSource
+from headwater.connect._runner.worker import PipelineWorker
 from support.waiting import until
 
 
@@ -62,3 +63,36 @@ def test_a_wait_for_the_cluster_can_be_stopped(tmp_path, monkeypatch):
     with connect.Runner({"p": sink}, "127.0.0.1:1", config={"default_api_timeout_ms": 3_600_000}) as runner:
         until(lambda: runner.progress["p"].blocked_by)
     assert (runner.progress["p"].state, runner.progress["p"].error) == ("stopped", None)
+
+
+def test_a_sink_that_has_caught_up_does_not_wait_for_more_records(pipeline, tmp_path, monkeypatch):
+    monkeypatch.setattr("headwater.connect._runner.merge.POLL_SECONDS", 10_000)
+    monkeypatch.setattr("headwater.connect._runner.delivery.POLL_SECONDS", 10_000)
+    monkeypatch.setattr("headwater._runtime.topics._POLL_SECONDS", 10_000)
+    with headwater.Producer(pipeline.target) as producer:
+        producer.produce(pipeline.name, {"id": 1})
+    sink = connect.SqlSink(url=f"sqlite:///{tmp_path}/db", topic=pipeline.name, table="t")
+    assert connect.Runner({pipeline.name: sink}, pipeline.target).catch_up()[pipeline.name].records == 1
+
+
+def test_a_source_catches_up_in_one_round(pipeline, monkeypatch):
+    rounds = []
+    attempt = PipelineWorker.attempt
+
+    def attempt_after_request(worker):
+        until(worker.open_goals)
+        attempt(worker)
+
+    monkeypatch.setattr(PipelineWorker, "attempt", attempt_after_request)
+
+    class Empty(connect.Source):
+        def read(self, context):
+            while True:
+                rounds.append(1)
+                yield connect.Batch(caught_up=True)
+
+    source = Empty(interval=10_000)
+    runner = connect.Runner({pipeline.name: source}, pipeline.target)
+    runner.catch_up()
+    # The generator resumes once more after the request to stop.
+    assert len(rounds) == 2

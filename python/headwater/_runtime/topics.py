@@ -74,8 +74,11 @@ def read_to_end(admin: Admin, consumer: Consumer, poll: Callable[..., Batch]) ->
     """
     ends = {each: end or 0 for each, end in admin.list_offsets(consumer.assignment()).items()}
     unstable = set(ends)
-    while unstable or any(consumer.position(each) < end for each, end in ends.items()):
-        batch = poll(timeout=_POLL_SECONDS)
+    is_first = True
+    while (is_behind := any(consumer.position(each) < end for each, end in ends.items())) or unstable:
+        # Without records to read, only wait once an open transaction is known.
+        batch = poll(timeout=0 if is_first and not is_behind else _POLL_SECONDS)
+        is_first = False
         # Update the ends after the poll. Otherwise the caller could ignore a record that a later end includes.
         if unstable:
             for each, stable in admin.list_offsets(unstable, isolation_level="read_committed").items():

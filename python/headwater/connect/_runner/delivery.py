@@ -28,7 +28,7 @@ from headwater.connect._connector import (
     check_format,
 )
 from headwater.connect._rows import RowSink
-from headwater.connect._runner.merge import Merge
+from headwater.connect._runner.merge import POLL_SECONDS, Merge
 from headwater.connect._runner.topics import CLUSTER
 from headwater.connect._runner.transfer import BUFFER_BYTES_MAX, Output
 from headwater.connect._runner.worker import PipelineWorker
@@ -155,14 +155,16 @@ class _Delivery:
             topic = self._worker.cluster.admin.describe_topic(self._sink.topic)
         if self._origin["topic id"] not in (None, topic.topic_id) or len(topic.partitions) > len(self._offsets):
             self.resume()
-        for records in self._merge.batches():
+        # A request to catch up or to stop cannot end a poll, but it ends the pause after the round.
+        is_following = self._worker.is_following
+        for records in self._merge.batches(may_wait=is_following and not self._worker.open_goals()):
             offsets = self._merge.offsets()
             if offsets != self._offsets:
                 self._deliver(records, offsets)
         if time.monotonic() > began_at + _SLOW_ROUND_SECONDS:
             self.resume()
         self._sink.on_caught_up()
-        self._worker.end_round(0)
+        self._worker.end_round(0 if is_following else POLL_SECONDS)
 
     def _deliver(self, records: Sequence[Record], offsets: dict[str, int]) -> None:
         """Writes one batch, or several if compressed records have become too large for one."""

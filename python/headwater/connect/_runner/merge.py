@@ -37,12 +37,13 @@ class Merge:
         """Returns the position after the batches so far."""
         return {str(number): self._next(number) for number in self._partitions}
 
-    def batches(self) -> Iterator[list[Record]]:
-        """Yields at least the records that exist now. If there are none, waits a moment for the next call's records."""
+    def batches(self, *, may_wait: bool) -> Iterator[list[Record]]:
+        """Yields at least the records that exist now. If there are none, it may wait for the next call's records."""
         goal = self._ends()
         behind = {number for number, end in goal.items() if self._next(number) < end}
         if not behind:
-            self._poll([number for number in goal if not self._queues[number]])
+            if may_wait:
+                self._poll([number for number in goal if not self._queues[number]])
             # The poll may have passed the markers of transactions.
             yield []
             return

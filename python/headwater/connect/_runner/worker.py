@@ -98,6 +98,9 @@ class PipelineWorker(Worker):
             self.cluster.write(self._topic, entries)
             self._claim = claim
         if self._owns():
+            # A sink gets a second round, in which it warns if its topic is still missing.
+            if isinstance(self.connector, Source):
+                self._goals_of_round = self.open_goals()
             self._transfer(self)
         if not self.stopping.is_set():
             # The source has returned, so it has no more data.

@@ -240,7 +240,7 @@ class Database(ABC):
     def holds_numbers(self, kind: str) -> bool:
         """Returns whether a column of this type converts text to numbers."""
 
-    def is_too_large(self, value: object) -> bool:
+    def has_too_large(self, values: Sequence[object]) -> bool:
         """Returns whether a value is a number that no column of numbers can hold."""
         return False
 
@@ -344,14 +344,8 @@ class Sqlite(Database):
         # `where` keeps the parser from reading `on conflict` as part of a join.
         selected = ", ".join(f"? as {quote(name)}" for name in types)
         query = f"select {selected} where true"
-        columns = [(name, bool(re.search("char|clob|text", kind.lower()))) for name, kind in types.items()]
-        documents = [name for name, kind in types.items() if kind == _SQLITE_DOCUMENT]
-
-        def values_of(row: _rows.Row) -> list[Any]:
-            fields = _with_documents(row, documents)
-            return [_for_sqlite(fields.get(name), is_text) for name, is_text in columns]
-
-        return int(self.connection.executemany(f"{before} {query} {after}", map(values_of, rows)).rowcount)
+        columns = [_column_for_sqlite(rows, name, kind) for name, kind in types.items()]
+        return int(self.connection.executemany(f"{before} {query} {after}", zip(*columns, strict=True)).rowcount)
 
     def rejects_data(self, error: Exception) -> bool:
         return isinstance(error, sqlite3.IntegrityError | sqlite3.DataError | OverflowError | UnicodeError)
@@ -364,20 +358,36 @@ class Sqlite(Database):
         # These are SQLite's rules of type affinity.
         return "int" in kind.lower() or not re.search("char|clob|text|blob|^$", kind.lower())
 
-    def is_too_large(self, value: object) -> bool:
-        if type(value) not in (int, Decimal):
-            return False
-        text = str(value)
-        return math.isinf(float(text)) or (text.lstrip("-").isdigit() and not -(2**63) <= int(text) < 2**63)
+    def has_too_large(self, values: Sequence[object]) -> bool:
+        decimals = [str(value) for value in values if type(value) is Decimal]
+        if any(math.isinf(float(text)) for text in decimals):
+            return True
+        integers = [value for value in values if type(value) is int]
+        integers += [int(text) for text in decimals if text.lstrip("-").isdigit()]
+        return bool(integers) and not -(2**63) <= min(integers) <= max(integers) < 2**63
 
     def stored_number(self, text: str) -> str:
-        if self.is_too_large(Decimal(text)):
+        if self.has_too_large([Decimal(text)]):
             raise OverflowError(f"the number {text[:50]} is too large for SQLite")
         return text if text.lstrip("-").isdigit() else repr(float(text)).removesuffix(".0")
 
     def column_type(self, kind: str, *, is_key: bool) -> str:
         # A `numeric` column would round two long keys to the same number.
         return "text" if kind == "decimal" and is_key else _SQLITE_TYPES.get(kind, "text")
+
+
+def _column_for_sqlite(rows: Sequence[_rows.Row], name: str, kind: str) -> list[Any]:
+    """Returns the values of a field as parameters. Most columns need no conversion, which their types show."""
+    if kind == _SQLITE_DOCUMENT:
+        return [_document(row.fields.get(name), row.types.get(name)) for row in rows]
+    values = [row.fields.get(name) for row in rows]
+    is_text = bool(re.search("char|clob|text", kind.lower()))
+    found = set(map(type, values)) - {type(None), int, str, bytes}
+    if not is_text:
+        found.discard(bool)
+        if float in found and not any(map(math.isnan, [value for value in values if type(value) is float])):
+            found.discard(float)
+    return [_for_sqlite(value, is_text) for value in values] if found else values
 
 
 def _for_sqlite(value: Any, is_text: bool) -> Any:

@@ -59,17 +59,15 @@ def latest(changes: Iterable[tuple[Key, Row]]) -> Changes:
     return found
 
 
-def _type_of(row: Row, name: str) -> str:
+def _type_of(value: object, declared: str | None) -> str:
     """Returns the narrowest type for the value of a field. A union of Avro declares `text` for all its branches."""
-    value = row.fields[name]
-    declared = row.types.get(name)
-    if isinstance(value, str) and declared in (None, "", "text"):
-        return "float8" if value in ("NaN", "Infinity", "-Infinity") else sql_type_of_text(value)
-    if type(value) is float:
-        return "bigint" if value.is_integer() and abs(value) <= 2**53 else "float8"
     if type(value) is int:
         return "bigint"
-    if isinstance(value, str | list | dict) and declared:
+    if type(value) is float:
+        return "bigint" if value.is_integer() and abs(value) <= 2**53 else "float8"
+    if isinstance(value, str) and (not declared or declared == "text"):
+        return "float8" if value in ("NaN", "Infinity", "-Infinity") else sql_type_of_text(value)
+    if declared and isinstance(value, str | list | dict):
         return declared
     return _INFERRED.get(type(value)) or "numeric"
 
@@ -85,7 +83,7 @@ def _form_of(timestamp: re.Match[str]) -> str:
 
 def _texts(rows: Iterable[Row], name: str) -> list[str]:
     """Returns the values of a field that are text."""
-    return [row.fields[name] for row in rows if type(row.fields.get(name)) is str]
+    return [value for row in rows if type(value := row.fields.get(name)) is str]
 
 
 def _first_with_value(rows: Iterable[Row], name: str) -> Row | None:
@@ -174,7 +172,7 @@ class Table:
             if self.types[name].lower() != "text" or name in self._key:
                 continue
             first = _first_with_value(rows, name)
-            if not first or first.types.get(name) or _type_of(first, name) in ("text", "bytea", "jsonb"):
+            if not first or first.types.get(name) or _type_of(first.fields[name], None) in ("text", "bytea", "jsonb"):
                 continue
             if has(name, "<>") or not has(name, "="):
                 continue
@@ -241,10 +239,14 @@ class Table:
         for name in self.created:
             if name in self._key:
                 continue
-            kinds = {key: _type_of(row, name) for key, row in rows.items() if row.fields.get(name) is not None}
+            kinds = {
+                _type_of(value, row.types.get(name))
+                for row in rows.values()
+                if (value := row.fields.get(name)) is not None
+            }
             column = self.types[name].lower()
             unfit = set()
-            for kind in sorted(set(kinds.values())):
+            for kind in sorted(kinds):
                 if wider := wider_sql_type(column, kind):
                     column = wider
                 else:
@@ -253,11 +255,14 @@ class Table:
             if column != self.types[name].lower() and isinstance(self._database, Postgres):
                 self._change_type(name, column)
             holds_numbers = self._database.holds_numbers(column)
-            for key, kind in kinds.items():
-                if kind not in unfit and not (holds_numbers and self._database.is_too_large(rows[key].fields[name])):
-                    continue
-                value = document(rows[key].fields[name])[:_REASON_CHARS_MAX]
-                misfits.setdefault(key, {})[name] = f"field `{name}`: expected {column}, got {value}"
+            values = [row.fields.get(name) for row in rows.values()]
+            if not unfit and not (holds_numbers and self._database.has_too_large(values)):
+                continue
+            for (key, row), value in zip(rows.items(), values, strict=True):
+                is_unfit = value is not None and _type_of(value, row.types.get(name)) in unfit
+                if is_unfit or (holds_numbers and self._database.has_too_large([value])):
+                    shown = document(value)[:_REASON_CHARS_MAX]
+                    misfits.setdefault(key, {})[name] = f"field `{name}`: expected {column}, got {shown}"
         return misfits
 
     def _change_type(self, name: str, kind: str) -> None:
@@ -292,9 +297,8 @@ class Table:
         for name, kind in self.types.items():
             if not self._database.holds_numbers(kind):
                 continue
-            for row in rows:
-                if type(row.fields.get(name)) in suspects:
-                    self._check_number(name, row.fields[name])
+            for value in [value for row in rows if type(value := row.fields.get(name)) in suspects]:
+                self._check_number(name, value)
 
     def check_time_forms(self, rows: Collection[Row], first_forms: dict[str, str]) -> None:
         """Warns if SQLite would sort the times of a column wrongly, as text. Adds new columns to `first_forms`."""
