@@ -242,3 +242,20 @@ def test_memory_depends_on_the_keys(broker: Any, topic: str, monkeypatch: pytest
     monkeypatch.setattr(changes, "PENDING_BYTES_MIN", 200_000)
     assert len(Topic(topic, broker).to_arrow(value_format="bytes", current_state=True, batch_size=100)) == 20
     assert max(used) - used[0] < 1_000_000
+
+
+def test_each_change_is_compared_a_few_times_however_many_keys_there_are(
+    broker: Any, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    count = 4000
+    numbers = [n % (count * 3 // 4) for n in range(count)]
+    with headwater.Producer(broker) as producer:
+        producer.send_arrow(topic, pa.table({"id": numbers, "n": range(count)}), key="id")
+    compared = []
+    last_rows = changes.last_rows
+    monkeypatch.setattr(changes, "PENDING_BYTES_MIN", 1)
+    monkeypatch.setattr(changes, "last_rows", lambda rows: compared.append(len(rows)) or last_rows(rows))
+    state = headwater.scan(topic, broker, current_state=True, batch_size=100).to_arrow()
+    assert sorted(state["n"].to_pylist()) == list(range(count // 4, count))
+    assert len(compared) > 3
+    assert sum(compared) < 5 * count

@@ -15,7 +15,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headwater._headwater import Plan, canonical_keys, key_frames, unchanged_fields
+from headwater._headwater import Plan, canonical_keys, key_frames, last_rows, unchanged_fields
 from headwater._process.user_warnings import warn
 from headwater._runtime.checkpoints import warn_of_loss
 from headwater._sources.names import (
@@ -118,6 +118,7 @@ class Changes:
 
     Attributes:
         truncations: the last truncation of each partition.
+        nbytes: the size of the rows after the last reduction. Up to as many bytes wait for the next one.
         has_key_schemas: whether a leading zero byte in a key begins a schema id; None until a key has such a byte.
     """
 
@@ -137,15 +138,13 @@ class Changes:
         # How many records with a key were added, by partition.
         self._record_counts: Counter[int] = Counter()
         self._reduced: list[pa.Table] = []
+        # Whether they may have earlier rows of a key, for the values that its last row leaves out.
+        self._has_placeholders = False
         self._pending: list[pa.Table] = []
         self._pending_bytes = 0
         # Bad rows without a key. No other row replaces them.
         self._unkeyed: list[pa.Table] = []
-
-    @property
-    def nbytes(self) -> int:
-        """The size of the rows after the last reduction. Up to as many bytes wait for the next one."""
-        return sum(rows.nbytes for rows in (*self._reduced, *self._unkeyed))
+        self.nbytes = 0
 
     def add(self, rows: pa.Table, actions: pa.Array) -> None:
         """Adds rows that have passed `mark_bad_records`."""
@@ -162,6 +161,7 @@ class Changes:
         rows = rows.append_column(KEY, self.keys_of(rows))
         if rows[KEY].null_count:
             self._unkeyed.append(rows.filter(rows[KEY].is_null()))
+            self.nbytes += self._unkeyed[-1].nbytes
             rows = rows.filter(rows[KEY].is_valid())
         self._record_counts.update(_counts(rows[record.partition]))
         self._pending.append(rows)
@@ -183,8 +183,8 @@ class Changes:
         if not overtaken:
             return
         self._reduce()
-        distinct = self._reduced[0].group_by([partition, KEY], use_threads=False).aggregate([])
-        keys = _counts(distinct[partition])
+        rows = self._reduced[0]
+        keys = _counts(rows[partition].filter(_are_own(self._last(rows)[KEY])))
         is_compact = any(keys[at] == read[at] for at in overtaken)
         left = plan.narrow({at: plan.ranges[at] for at in overtaken}).select([])
         if is_compact or sum(map(len, left.batches())) < sum(read[at] for at in overtaken):
@@ -222,27 +222,28 @@ class Changes:
         """
         self._reduce()
         rows = self._reduced.pop()
-        rows = rows.filter(self.survive_truncations(rows))
-        changes = self._without_moves(self.fill_placeholders(rows))
+        if self.truncations:
+            rows = rows.filter(self.survive_truncations(rows))
+        changes = self._without_moves(self.fill_placeholders(rows) if self._has_placeholders else rows)
         if self._plan.formats.key_format == "bytes":
             self.check_spellings(changes[KEY])
         return pa.concat_tables([changes, *self._unkeyed])
 
     def fill_placeholders(self, rows: pa.Table, rank: pa.Array | None = None) -> pa.Table:
         """Returns the last change of each key, with earlier values for those that it leaves out. See `_last`."""
-        rank, last = self._last(rows, rank)
-        if not last.keys() - {KEY}:
-            return _with_ranks(rows, rank, last[KEY])
-        is_partial = reduce(pc.or_, (pc.not_equal(ranks, last[KEY]).fill_null(False) for ranks in last.values()))
-        partial = {name: ranks.filter(is_partial) for name, ranks in last.items()}
-        filled = rows.take(pc.index_in(partial[KEY], rank))
-        for name in partial.keys() - {KEY}:
-            source_rows = pc.index_in(pc.coalesce(partial[name], partial[KEY]), rank)
+        last = self._last(rows, rank)
+        is_last = _are_own(last.pop(KEY))
+        if not last:
+            return _filter(rows, is_last)
+        is_partial = reduce(pc.or_, (pc.and_not(each.is_valid(), _are_own(each)) for each in last.values()))
+        partial = pc.indices_nonzero(pc.and_(is_last, is_partial)).view(pa.int64())
+        filled = rows.take(partial)
+        for name, indexes in last.items():
+            source_rows = pc.coalesce(indexes.take(partial), partial)
             # The values from before a deletion belong to another row.
-            source_rows = pc.if_else(rows[IS_DELETED].take(source_rows), pc.index_in(partial[KEY], rank), source_rows)
+            source_rows = pc.if_else(rows[IS_DELETED].take(source_rows), partial, source_rows)
             filled = filled.set_column(rows.column_names.index(name), rows.field(name), rows[name].take(source_rows))
-        complete = _with_ranks(rows, rank, last[KEY].filter(pc.invert(is_partial)))
-        return pa.concat_tables([complete, filled])
+        return pa.concat_tables([_filter(rows, pc.and_not(is_last, is_partial)), filled])
 
     def without_placeholders(self, rows: pa.Table) -> pa.Table:
         """Replaces the values that no change had with null, and warns of them."""
@@ -326,11 +327,11 @@ class Changes:
         """Keeps only the latest change of each key that is in several partitions."""
         if len(pc.unique(changes[self._record.partition])) < 2:
             return changes
-        counts = pc.value_counts(changes[KEY])
-        moved_keys = counts.field("values").filter(pc.greater(counts.field("counts"), 1))
+        last = _last_rows(changes[KEY], None, {KEY: row_numbers(len(changes))})[KEY]
+        moved_keys = pc.unique(last.filter(pc.invert(_are_own(last))))
         if not len(moved_keys):
             return changes
-        key_numbers = pc.index_in(changes[KEY], moved_keys)
+        key_numbers = pc.index_in(last, moved_keys)
         is_moved = key_numbers.is_valid()
         moved = changes.filter(is_moved)
         indexes = self.sequence(self.order_columns(moved), key_numbers.drop_null(), moved[self._record.key])
@@ -341,28 +342,37 @@ class Changes:
         rows = pa.concat_tables([*self._reduced, *self._pending])
         self._pending = []
         self._pending_bytes = 0
-        rank, last = self._last(rows)
-        self._reduced = [_with_ranks(rows, rank, pa.concat_arrays(list(last.values())))]
+        last = self._last(rows)
+        self._has_placeholders = len(last) > 1
+        self._reduced = [_filter(rows, reduce(pc.or_, map(_are_own, last.values())))]
+        self.nbytes = sum(each.nbytes for each in (*self._reduced, *self._unkeyed))
 
-    def _last(self, rows: pa.Table, rank: pa.Array | None = None) -> tuple[pa.Array, dict[str, pa.Array]]:
-        """Returns the rank of each row, and the highest ranks of each key.
+    def _last(self, rows: pa.Table, rank: pa.Array | None = None) -> dict[str, pa.Array]:
+        """Returns for each row the indexes of the last rows of its key.
 
         Without a `rank`, offsets give the order, so a key counts once for each of its partitions.
 
-        The entry `KEY` has the rank of each key's last row. The entry of a field with placeholders has the rank of the
-        last row that has its value.
+        The entry `KEY` has the last row of all. The entry of a field with placeholders has the last row that has its
+        value, or null.
         """
-        groups = {"key": rows[KEY]}
+        partitions = None
         if rank is None:
-            # pyarrow 18 cannot rank a column without chunks.
-            rank = pc.rank(rows[self._record.offset].combine_chunks(), tiebreaker="first")
-            groups["partition"] = rows[self._record.partition]
-        known = {name: pc.and_not(marks, rows[IS_DELETED]) for name, marks in self.unchanged(rows).items()}
-        ranks = {KEY: rank} | {name: pc.if_else(marks, None, rank) for name, marks in known.items()}
-        numbered = {str(at): column for at, column in enumerate(ranks.values())}
-        grouped = pa.table(groups | numbered).group_by(list(groups), use_threads=False)
-        last = grouped.aggregate([(at, "max") for at in numbered])
-        return rank, {name: last[f"{at}_max"].combine_chunks() for at, name in enumerate(ranks)}
+            rank = rows[self._record.offset]
+            partitions = rows[self._record.partition]
+        is_left_out = {name: pc.and_not(marks, rows[IS_DELETED]) for name, marks in self.unchanged(rows).items()}
+        ranks = {KEY: rank} | {name: pc.if_else(marks, None, rank) for name, marks in is_left_out.items()}
+        return _last_rows(rows[KEY], partitions, ranks)
+
+
+def _last_rows(keys: pa.ChunkedArray, partitions: pa.ChunkedArray | None, ranks: dict[str, Any]) -> dict[str, pa.Array]:
+    columns = [keys, pa.repeat(0, len(keys)) if partitions is None else partitions, *ranks.values()]
+    found = last_rows(pa.table(columns, names=["key", "partition", *ranks]))
+    return dict(zip(ranks, pa.record_batch(found).columns, strict=True))
+
+
+def _are_own(indexes: pa.Array) -> pa.Array:
+    """Marks the rows that have their own index."""
+    return pc.equal(indexes, row_numbers(len(indexes))).fill_null(False)
 
 
 def row_numbers(count: int) -> pa.Array:
@@ -384,7 +394,7 @@ def _milliseconds(rows: pa.Table, name: str) -> pa.ChunkedArray:
     return pa.chunked_array([pa.nulls(len(rows), pa.int64())])
 
 
-def _with_ranks(rows: pa.Table, rank: pa.Array, wanted: pa.Array) -> pa.Table:
+def _filter(rows: pa.Table, is_kept: pa.Array) -> pa.Table:
     # Use `filter`, because `take` would join the chunks, and fail for more than 2 GiB of text.
-    kept = rows.filter(pc.is_in(rank, wanted))
+    kept = rows.filter(is_kept)
     return kept.combine_chunks() if kept.nbytes < PENDING_BYTES_MIN else kept
