@@ -26,7 +26,7 @@ from support import REPOSITORY
 PAGE = (REPOSITORY / "tools/docs/contributing/export-format.md").read_text(encoding="utf-8")
 # The fields whose keys are data, or that another section describes.
 OPEN_FIELDS = {"offsets", "last_records", "declared", "time_types", "content", "inferred", "staged", "state"}
-OPTIONAL_FIELDS = {"group", "dead_letters", "originals", "filter", "rules"}
+OPTIONAL_FIELDS = {"encoded", "group", "dead_letters", "originals", "filter", "rules"}
 GROUPS = ["position", "reading", "schema", "partitioning", "current_state"]
 STATE = State(
     topic="orders",
@@ -38,6 +38,7 @@ STATE = State(
         key_schema="long",
         envelope="debezium",
         wraps_values=True,
+        keeps_encodings=True,
         csv_delimiter=";",
         needs_registry=True,
         bad_rows="column",

@@ -57,21 +57,18 @@ class ConfluentRegistry(HttpServer):
         offset = 0 if self.quirk == "without pages" else int(query.get("offset", 0))
         versions = sorted(self.versions, key=lambda one: one["subject"])
         match path:
-            case ["schemas", "ids", id]:
-                found = self._by_id(int(id), query.get("subject"))
-                return {"schema": found["schema"]} if found and self.quirk == "without subjects" else found
-            case ["schemas", "ids", id, "subjects"]:
-                found = self._by_id(int(id), query.get("subject"))
-                return found and [found["subject"]]
-            case ["contexts"]:
-                return sorted({context_of(one["subject"]).strip(":") or "." for one in versions})
+            case ["schemas", "ids", id, *rest] if found := self._by_id(int(id), query.get("subject")):
+                schema = {"schema": found["schema"]} if self.quirk == "without subjects" else found
+                return [found["subject"]] if rest == ["subjects"] else schema
             case ["schemas"] if self.quirk != "without list":
                 if "latestOnly" in query:
                     versions = list({one["subject"]: one for one in versions}.values())
                 listed = [one for one in versions if one["subject"].startswith(query.get("subjectPrefix", ""))]
                 return listed[offset:][: 2 if self.quirk == "without pages" else SEARCH_LIMIT]
-            case ["subjects"]:
-                return sorted({one["subject"] for one in versions})[offset:]
+            case ["subjects" | "contexts" as kind]:
+                subjects = {one["subject"] for one in versions}
+                contexts = {context_of(subject).strip(":") or "." for subject in subjects}
+                return sorted(subjects if kind == "subjects" else contexts)[offset:]
             case ["subjects", subject, "versions"]:
                 return [one["version"] for one in versions if one["subject"] == subject] or None
             case ["subjects", subject, "versions", number]:

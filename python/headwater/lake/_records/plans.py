@@ -61,7 +61,14 @@ class Plans:
         registry = (self._schemas or self.options.schema_registry) if uses_registry else None
         run = replace(self.options, start=start, end=end, on_data_loss=on_data_loss, schema_registry=registry)
         options = reading.applied_to(run)
-        return ExportPlan(self.topic, self.cluster, options, needs=needs, wraps_values=reading.wraps_values)
+        return ExportPlan(
+            self.topic,
+            self.cluster,
+            options,
+            needs=needs,
+            wraps_values=reading.wraps_values,
+            keeps_encodings=reading.keeps_encodings,
+        )
 
     def bounds(self) -> ExportPlan:
         """Returns the undecoded records between the `start` and the `end` of the options. No loss is an error."""

@@ -49,7 +49,14 @@ def in_format(stored: Document, wanted: int) -> Document:
 def _from_format_4(stored: Document) -> JsonObject:
     # This flaw is the only sign that the table may have begun late.
     may_be_late = "skipped_records" in stored.array("flaws", str)
-    return stored.fields | {"first_offsets": None if may_be_late else {}}
+    reading = stored.group("reading")
+    formats = {reading.group(part).optional("format", str) for part in ("values", "keys")}
+    # Its rows may have base64 for a decimal, or a number for a date. Typed values would not mean the same beside them.
+    is_encoded = bool(formats & {"auto", "json-schema"}) and not reading.value("provisional", bool)
+    return stored.fields | {
+        "first_offsets": None if may_be_late else {},
+        "reading": reading.fields | {"encoded": is_encoded},
+    }
 
 
 def _from_format_3(stored: Document) -> JsonObject:

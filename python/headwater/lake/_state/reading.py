@@ -88,6 +88,8 @@ class Reading:
     envelope: str | Pending | None = None
     # Whether JSON values that are not objects become the field `value`.
     wraps_values: bool = False
+    # Whether the values of a JSON Schema stay as Kafka Connect has encoded them, as in all tables up to format 4.
+    keeps_encodings: bool = False
     csv_delimiter: str | None = None
     # The URL of a registry may contain a password, so a table only stores that it needs one.
     needs_registry: bool = False
@@ -231,7 +233,12 @@ class Reading:
 
     def to_json(self) -> JsonObject:
         rules = None if self.rules == Rules() else self.rules.to_json()
-        added = {"originals": self.has_originals, "filter": self.filter, "rules": rules}
+        added = {
+            "encoded": self.keeps_encodings,
+            "originals": self.has_originals,
+            "filter": self.filter,
+            "rules": rules,
+        }
         return {
             "values": {"format": self.value_format, "schema": _schema_to_json(self.value_schema)},
             "keys": {"format": self.key_format, "schema": _schema_to_json(self.key_schema)},
@@ -265,6 +272,7 @@ class Reading:
             key_schema=_schema_from_json(keys),
             envelope=envelopes[envelope_name],
             wraps_values=stored.value("wrapped", bool),
+            keeps_encodings=bool(stored.added("encoded", bool)),
             csv_delimiter=stored.optional("delimiter", str),
             needs_registry=stored.value("registry", bool),
             bad_rows=Unchosen.BAD_ROWS if bad_rows == Unchosen.BAD_ROWS.value else bad_rows,
