@@ -104,6 +104,7 @@ __all__ = [
     "is_linux",
     "key_columns",
     "key_frames",
+    "key_partitions",
     "last_rows",
     "local_time_zone",
     "manifest_file",
@@ -1973,6 +1974,9 @@ def key_columns(keys: object, names: list[str], *, is_exact: bool, is_text: bool
 
 def key_frames(keys: object, *, has_schemas: bool) -> TableRows:
     """Returns the bytes with which each result of `canonical_keys` still names its schema, or null. Internal."""
+
+def key_partitions(keys: object, count: int) -> TableRows:
+    """Returns the column `partition` for a table with one column: where the producer sends each key. Internal."""
 
 def last_rows(rows: object) -> TableRows:
     """Takes keys, partitions and ranks. Replaces each rank with the index of its key's highest row. Internal."""

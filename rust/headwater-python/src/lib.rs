@@ -88,7 +88,9 @@ mod _headwater {
     #[pymodule_export]
     use super::signals::set_stop_check;
     #[pymodule_export]
-    use super::tables::changes::{canonical_keys, key_columns, key_frames, last_rows, unchanged_fields};
+    use super::tables::changes::{
+        canonical_keys, key_columns, key_frames, key_partitions, last_rows, unchanged_fields,
+    };
     #[pymodule_export]
     use super::tables::cluster_snapshot::ClusterSnapshot;
     #[pymodule_export]

@@ -12,10 +12,11 @@ use std::sync::Arc;
 use arrow_array::builder::{LargeBinaryBuilder, LargeStringBuilder};
 use arrow_array::cast::AsArray;
 use arrow_array::types::Int64Type;
-use arrow_array::{Array, ArrayRef, BooleanArray, Int64Array, LargeBinaryArray, StructArray};
+use arrow_array::{Array, ArrayRef, BooleanArray, Int32Array, Int64Array, LargeBinaryArray, StructArray};
 use arrow_cast::cast;
 use arrow_cast::display::{ArrayFormatter, FormatOptions};
 use arrow_schema::{ArrowError, DataType};
+use headwater_client::partitioner::partition_for_key;
 
 use super::cell::Cell;
 use super::debezium::Evidence;
@@ -127,6 +128,16 @@ pub fn key_frames(canonical: &ArrayRef, has_schemas: bool) -> Result<ArrayRef, A
         (is_kept(&frame) && !frame.rest.is_empty()).then_some(frame.start)
     });
     Ok(Arc::new(frames.collect::<LargeBinaryArray>()))
+}
+
+/// Returns the partition in which Kafka's default partitioner puts each key. A null counts as an empty key.
+///
+/// # Errors
+/// The keys are neither bytes nor text.
+pub fn key_partitions(keys: &ArrayRef, count: usize) -> Result<ArrayRef, ArrowError> {
+    let keys = bytes_of(keys)?;
+    let partitions = keys.iter().map(|key| partition_for_key(key.unwrap_or_default(), count));
+    Ok(Arc::new(Int32Array::from_iter_values(partitions)))
 }
 
 /// Returns for each column of `ranks`, and for each row, the index of the highest row with the same key and partition.

@@ -69,6 +69,16 @@ pub(crate) fn key_columns(
 }
 
 #[pyfunction]
+pub(crate) fn key_partitions(keys: &Bound<'_, PyAny>, count: usize) -> PyResult<Option<TableRows>> {
+    compute(keys, |keys| {
+        keys.columns()
+            .iter()
+            .map(|keys| Ok(("partition".to_owned(), changes::key_partitions(keys, count)?)))
+            .collect()
+    })
+}
+
+#[pyfunction]
 pub(crate) fn last_rows(rows: &Bound<'_, PyAny>) -> PyResult<Option<TableRows>> {
     compute(rows, |rows| {
         let [keys, partitions, ranks @ ..] = rows.columns() else { return Ok(Vec::new()) };
