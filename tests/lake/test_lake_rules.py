@@ -315,6 +315,7 @@ def test_a_private_name_inside_another_field(directory: Lake, bad: dict[str, Any
     ("later", "problem"),
     [
         ({"user": {"e_mail": EMAIL}}, "also have `user.e_mail`"),
+        ({"contact": [f"write to {EMAIL}"]}, "also have email addresses in `contact`"),
         ({"to": EMAIL}, "cannot reach inside"),
         ({"to": [EMAIL]}, "cannot reach inside"),
     ],

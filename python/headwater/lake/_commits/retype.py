@@ -15,13 +15,12 @@ from headwater.lake._records.bad_records import warn_about_bad_rows
 from headwater.lake._records.column_warnings import warn_about_mixed_meanings, warn_about_new_columns
 from headwater.lake._records.columns import (
     ERROR_COLUMNS,
-    becoming_text,
-    changed_types,
     hidden_columns,
     with_columns,
     with_rules,
 )
 from headwater.lake._records.feed import Feed, types_of, with_ordering_columns
+from headwater.lake._records.type_changes import becoming_text, changed_types
 from headwater.lake._state.rules import covers
 from headwater.lake._state.state import Flaw, State
 from headwater.lake._stores.store import SLOW_SECONDS

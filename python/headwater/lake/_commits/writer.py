@@ -132,8 +132,7 @@ class Writer:
         """Yields and counts the rows for the table, and sends the dead letters."""
         rules = state.reading.rules
         if rules:
-            from headwater.lake._rules.leaks import with_leaks_marked
-            from headwater.lake._rules.masking import masked
+            from headwater.lake._rules.leaks import safely_masked, with_leaks_marked
         while True:
             with fetching(records), naming_choices(records, state):
                 rows = next(batches, None)
@@ -153,7 +152,7 @@ class Writer:
                 done, uncommitted=done.uncommitted + len(rows), dead_letters=done.dead_letters + len(bad)
             )
             if rows:
-                yield masked(rows, rules, state.fields) if rules else rows
+                yield safely_masked(rows, state) if rules else rows
 
 
 def _batches(records: ExportPlan, *, with_records: bool) -> Iterator[TableRows]:

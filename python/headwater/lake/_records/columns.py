@@ -15,13 +15,12 @@ from headwater._headwater import Inference, Migration, TableColumns
 from headwater._process.extras import require
 from headwater._sources.names import ACTION, ALL_FIELDS, DECODED, KEY_ERRORS, TOMBSTONE, VALUE_ERRORS
 from headwater.errors import MisuseError
+from headwater.lake._records.type_changes import changed_types, types_by_name
 from headwater.lake._state.rules import Rules, field_names
 from headwater.lake._state.state import State
 from headwater.lake._tables.table import TableSchema
 
 ERROR_COLUMNS = VALUE_ERRORS + KEY_ERRORS
-_TEXT_TYPES = ("string", "variant")
-_NEITHER_NUMBER_NOR_TIME = (*_TEXT_TYPES, "boolean", "binary", "struct", "array", "map")
 
 
 @dataclass(frozen=True)
@@ -182,40 +181,3 @@ def _check_chosen_json(old: TableColumns, new: TableColumns) -> None:
                 f"column `{'.'.join(path)}` cannot change from string to variant without changing values",
                 hint="keep it a `string`, or convert the stored values with `retype=True`",
             )
-
-
-def types_by_name(columns: TableColumns) -> dict[str, str]:
-    return {".".join(path): type for path, type in columns.types().items()}
-
-
-def changed_types(old: TableColumns, new: TableColumns) -> list[tuple[tuple[str, ...], str, str]]:
-    """Returns the path, the old type and the new type of each field whose type differs."""
-    after = new.types()
-    return [(path, type, after[path]) for path, type in old.types().items() if after.get(path, type) != type]
-
-
-def with_wider_numbers(old: TableColumns, new: TableColumns) -> list[str]:
-    """Returns the columns in which numbers get a type that may not hold all of them."""
-    changes = changed_types(old, new)
-    return sorted({path[0] for path, type, _ in changes if type.startswith(("long", "double", "decimal"))})
-
-
-def becoming_text(old: TableColumns, new: TableColumns) -> list[str]:
-    """Returns the fields whose numbers or times become text or JSON. A list or a map stands for the fields in it."""
-    before = old.types()
-    after = new.types()
-
-    def new_type(path: tuple[str, ...]) -> str | None:
-        found: tuple[str, ...] = ()
-        for at, name in enumerate(path):
-            if after.get(found) in _TEXT_TYPES:
-                break
-            is_key = after.get(found) == "map" and before[path[:at]] == "struct"
-            found += ("entries", "value") if is_key else (name,)
-        return after.get(found)
-
-    def outermost(path: tuple[str, ...]) -> str:
-        return next(".".join(path[:end]) for end in range(1, len(path) + 1) if before[path[:end]] != "struct")
-
-    numbers_and_times = [path for path, type in before.items() if type not in _NEITHER_NUMBER_NOR_TIME]
-    return sorted({outermost(path) for path in numbers_and_times if new_type(path) in _TEXT_TYPES})

@@ -19,6 +19,7 @@ from headwater.lake._records.column_warnings import warn_about_mixed_meanings
 from headwater.lake._records.encoded_types import check_encoded_types
 from headwater.lake._records.plans import Plans, at_time, ends_of, fetching, pin
 from headwater.lake._records.recognition import recognized, with_known_formats
+from headwater.lake._records.type_changes import with_wider_numbers
 from headwater.lake._state.partitioning import Partitioning
 from headwater.lake._state.reading import Reading, Unchosen, check_unchanged
 from headwater.lake._state.state import Current, Flaw, Position, Schema, State
@@ -152,7 +153,7 @@ class Feed:
         records, found, after = self._infer(table, state, ends)
         # Check the stored values, because the types do not tell whether a `double` holds all integers exactly, and
         # inference does not see the values of Avro.
-        wider = columns.with_wider_numbers(state.fields, after.fields) if found.inference else []
+        wider = with_wider_numbers(state.fields, after.fields) if found.inference else []
         stricter = columns.restricted(state, after, table.schema, found, inexact_fields(table, state, after, wider))
         if stricter != state:
             records, found, after = self._infer(table, stricter, ends)
@@ -196,19 +197,7 @@ class Feed:
 
     def pin_next_records(self, state: State, ends: dict[int, int]) -> ExportPlan:
         """Returns the records from the offsets of `state` up to `ends`, and reports their losses."""
-        bad_rows = state.reading.bad_rows
-        if self.has_dead_letters:
-            if selected := set(columns.ERROR_COLUMNS).intersection(state.reading.columns or ()):
-                problem = f"`dead_letters` replaces the column `{min(selected)}`"
-                raise MisuseError(problem, arguments={"dead_letters": None})
-            # Bad records must be marked, so that they can be sent. Among bytes, one that a filter cannot read is not.
-            bad_rows = "fail" if state.reading.filter and not state.reading.has_fields else "column"
-        elif self.is_export and state.reading.leaves_out_fields:
-            bad_rows = "fail"
-        elif state.reading.rules and self.plans.given.bad_rows != "column":
-            # The table has no column for the reason, so a query would get a row of nulls unasked.
-            bad_rows = "fail"
-        records = self.next_records(state, ends, bad_rows, self._on_data_loss(state))
+        records = self.next_records(state, ends, self._bad_rows(state.reading), self._on_data_loss(state))
         # Until a table has had a row, its columns decide nothing.
         stored = state.schema if state.reading.has_had_rows else Schema()
         records = records.for_table(stored.inference, stored.fields, state.fields.names, state.fixed_fields)
@@ -216,6 +205,19 @@ class Feed:
             raise OffsetError(f"the topic `{state.topic}` was recreated while it was read", retriable=True)
         self.accept(records.losses, state)
         return records
+
+    def _bad_rows(self, reading: Reading) -> str | Unchosen | None:
+        """Returns what the engine must do with a bad record."""
+        if self.has_dead_letters:
+            if selected := set(columns.ERROR_COLUMNS).intersection(reading.columns or ()):
+                problem = f"`dead_letters` replaces the column `{min(selected)}`"
+                raise MisuseError(problem, arguments={"dead_letters": None})
+            # Bad records must be marked, so that they can be sent. Among bytes, one that a filter cannot read is not.
+            return "fail" if reading.filter and not reading.has_fields else "column"
+        if self.is_export:
+            return "fail" if reading.leaves_out_fields else reading.bad_rows
+        # A table with rules has no column for the reason, so a query would get a row of nulls unasked.
+        return "fail" if reading.rules and self.plans.given.bad_rows != "column" else reading.bad_rows
 
 
 def check_topic(state: State, topic: str) -> None:

@@ -1,9 +1,10 @@
 """Keeps a dropped or hashed field from reaching its table by another way. Needs pyarrow.
 
 The rule: whatever may be such a field in another place is only stored if the user has named it in `keep`. That is the
-key, the headers, and anything with a *private name*: the name of a rule's field in any case, or an email address.
+key, the headers, anything with a *private name* (that of a rule's field in any case, or an email address), and, if a
+rule is about email, any text with an address.
 
-A column is a question for the user, so it stops the commit. A name inside a value makes a bad record.
+A column is a question for the user, so it stops the commit. A private name inside a value only makes its record bad.
 
 Values are never compared with each other, because a short one equals another by chance, and a copy may be encoded.
 """
@@ -11,7 +12,7 @@ Values are never compared with each other, because a short one equals another by
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 import pyarrow as pa
@@ -22,7 +23,7 @@ from headwater._sources.names import ACTION, DECODED, KEY_ERRORS, VALUE_ERRORS
 from headwater.errors import CorruptRecordError, MisuseError
 from headwater.lake._messages import listed
 from headwater.lake._rules.hashes import spelled, unhashable
-from headwater.lake._rules.masking import hashed_lists
+from headwater.lake._rules.masking import hashed_lists, masked
 from headwater.lake._state.rules import ADDRESS, Rules, field_names, field_paths, filtered_field
 from headwater.lake._state.state import State
 
@@ -31,7 +32,6 @@ _ARGUMENTS = dict.fromkeys(
     ["drop", "hash", "keep", "filter", "columns", "original_values", "value_format", "exclude", "dead_letters"]
 )
 _CHOICE = "add it to `drop` or `hash`, or to `keep` if the table may store it"
-_TEXT_TYPES = (pa.string(), pa.large_string())
 
 
 def check_columns(stored: State | None, after: State) -> None:
@@ -100,6 +100,12 @@ def _names_of_fields(rules: Rules) -> str:
     return "(?i:" + ("|".join("[-_ ]?".join(each) for each in letters) or r"[^\s\S]") + ")"
 
 
+def safely_masked(rows: TableRows, state: State) -> TableRows:
+    """Returns good rows as their table stores them."""
+    _check_no_addresses(rows, state)
+    return masked(rows, state.reading.rules, state.fields)
+
+
 def with_leaks_marked(rows: TableRows, state: State, *, has_dead_letters: bool) -> TableRows:
     """Makes a bad row of each record that the rules cannot be applied to. Without dead letters, that is an error."""
     batch = pa.record_batch(rows)
@@ -136,23 +142,16 @@ def _leaks(batch: pa.RecordBatch, state: State) -> Iterator[tuple[pa.Array, str]
     lists = hashed_lists(found, rules, state.fields)
     addresses = rules.new_addresses(found, state.fields)
     private = f"(?:{_names_of_fields(rules)}|{ADDRESS.pattern})"
-    # Raw columns are only read for the dead letters.
-    waiting = [column for column in _columns(batch) if column.path not in _RAW_COLUMNS]
-    while waiting:
-        path, values, rows = field = waiting.pop()
-        if rules.drops(path):
-            continue
+    for field in _walk(batch, skips_inside=lambda path: rules.drops(path) or rules.hashes(path) or path in addresses):
+        path, values, rows = field
         if rules.hashes(path):
             is_bad = pc.and_(values.is_valid(), spelled(values, is_list=path in lists).is_null())
             yield rows.filter(is_bad), unhashable(path, is_list=path in lists)
         elif path in addresses:
-            parent = ".".join(addresses[path][:-1])
-            yield rows.filter(values.is_valid()), _private_key(parent)
-        else:
-            waiting += _inside(field)
-            # If a rule needs columns here, `masked` stops, because good records are affected too.
-            if not (rules.keeps(path) or rules.reach_into(path)):
-                yield _rows_with_key(field, private), _private_key(path)
+            yield rows.filter(values.is_valid()), _private_key(".".join(addresses[path][:-1]))
+        # If a rule needs columns here, `masked` stops, because good records are affected too.
+        elif not (rules.decide(path) or rules.reach_into(path)):
+            yield _rows_with_key(field, private), _private_key(path)
 
 
 def _private_key(path: str) -> str:
@@ -160,21 +159,32 @@ def _private_key(path: str) -> str:
     return f"{place} has a key that is an email address, or the name of a dropped or hashed field"
 
 
+def _check_no_addresses(rows: TableRows, state: State) -> None:
+    """Finds a dropped or hashed email address that a producer has moved or copied to a field of another name."""
+    rules = state.reading.rules
+    if not any("mail" in rule.casefold() for rule in rules.paths):
+        return
+    stored = field_paths(state.fields)
+    for path, values, _ in _walk(pa.record_batch(rows), skips_inside=rules.decide):
+        texts = _as_text(values) if path in stored and not (rules.decide(path) or rules.reach_into(path)) else None
+        # The first test is much faster.
+        if texts and pc.match_substring_regex(texts.filter(pc.match_substring(texts, "@")), ADDRESS.pattern).true_count:
+            raise _error(f"the records also have email addresses in `{path}`", _CHOICE)
+
+
 def fields_with_values(rows: TableRows) -> set[str]:
-    batch = pa.record_batch(rows)
-    waiting = _columns(batch)
-    found = set()
+    return {path for path, values, _ in _walk(pa.record_batch(rows)) if values.null_count < len(values)}
+
+
+def _walk(batch: pa.RecordBatch, skips_inside: Callable[[str], bool] = lambda _: False) -> Iterator[_Field]:
+    """Yields the fields of all levels. Raw columns are left out, because a table with rules does not store them."""
+    rows = pa.array(range(len(batch)), pa.int64())
+    waiting = [_Field(name, batch[name], rows) for name in batch.column_names if name not in _RAW_COLUMNS]
     while waiting:
         field = waiting.pop()
-        if field.values.null_count < len(field.values):
-            found.add(field.path)
+        yield field
+        if not skips_inside(field.path):
             waiting += _inside(field)
-    return found
-
-
-def _columns(batch: pa.RecordBatch) -> list[_Field]:
-    rows = pa.array(range(len(batch)), pa.int64())
-    return [_Field(name, batch[name], rows) for name in batch.column_names]
 
 
 def _inside(field: _Field) -> list[_Field]:
@@ -204,6 +214,11 @@ def _rows_with_key(field: _Field, pattern: str) -> pa.Array:
         values = entries.flatten()[0]
         pattern = f"^{pattern}$"
     else:
-        values = values.storage if isinstance(values, pa.ExtensionArray) else values
         pattern = rf"""["']{pattern}\\*["']\s*:"""
-    return rows.filter(pc.match_substring_regex(values, pattern)) if values.type in _TEXT_TYPES else rows[:0]
+    texts = _as_text(values)
+    return rows.filter(pc.match_substring_regex(texts, pattern)) if texts else rows[:0]
+
+
+def _as_text(values: pa.Array) -> pa.Array | None:
+    texts = values.storage if isinstance(values, pa.ExtensionArray) else values
+    return texts if texts.type in (pa.string(), pa.large_string()) else None

@@ -75,8 +75,12 @@ class Rules:
         return secret
 
     def to_json(self) -> JsonObject:
-        paths = {"drop": sorted(self.dropped), "hash": sorted(self.hashed), "keep": sorted(self.kept)}
-        return {**paths, "fingerprint": self.fingerprint}
+        stored: JsonObject = {
+            "drop": sorted(self.dropped),
+            "hash": sorted(self.hashed),
+            "fingerprint": self.fingerprint,
+        }
+        return known | ({"keep": sorted(self.kept)} if self.kept else {})
 
     @staticmethod
     def from_json(stored: Document) -> Rules:
