@@ -50,7 +50,7 @@ STATE = State(
         has_had_rows=False,
         has_originals=True,
         filter="n > 0",
-        rules=Rules(frozenset({"card"}), frozenset({"email"}), "0123456789abcdef"),
+        rules=Rules(frozenset({"card"}), frozenset({"email"}), frozenset({"__key"}), "0123456789abcdef"),
     ),
     partitioning=Partitioning((Level("city"), Level("at", "day", "at_day"))),
     schema=Schema(

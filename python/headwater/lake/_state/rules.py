@@ -80,7 +80,7 @@ class Rules:
             "hash": sorted(self.hashed),
             "fingerprint": self.fingerprint,
         }
-        return known | ({"keep": sorted(self.kept)} if self.kept else {})
+        return stored | ({"keep": sorted(self.kept)} if self.kept else {})
 
     @staticmethod
     def from_json(stored: Document) -> Rules:
