@@ -8,7 +8,9 @@ from decimal import Decimal
 import headwater
 import pyarrow.dataset as ds
 import pytest
+from headwater import connect
 from headwater.errors import MisuseError
+from support.pipelines import SqliteFile
 from support.rest import Rest
 
 pytestmark = pytest.mark.strict_warnings
@@ -67,17 +69,35 @@ def fields(table):
     return table.select([name for name in table.column_names if not name.startswith("__")]).to_pylist()
 
 
-def test_change_events(broker, topic, tmp_path):
-    row = optional(struct("db.orders.Value", **ROW))
+def send_as_before(broker, topic, schema, value):
+    """Without its indexes, a schema is read like any other JSON Schema. Earlier releases did that with all of them."""
+    send(broker, topic, json.loads(json.dumps(schema).replace("connect.index", "index")), value)
+
+
+def send_event(broker, topic, schemas, values):
+    row = optional(struct("db.orders.Value", **schemas))
     source = struct("io.debezium.connector.postgresql.Source", connector=TEXT, ts_ms=LONG)
     envelope = struct("db.orders.Envelope", before=row, after=row, source=source, op=TEXT, ts_ms=optional(LONG))
-    event = {"before": None, "after": WRITTEN, "source": {"connector": "postgresql", "ts_ms": 5}, "op": "c", "ts_ms": 6}
+    event = {"before": None, "after": values, "source": {"connector": "postgresql", "ts_ms": 5}, "op": "c", "ts_ms": 6}
     send(broker, topic, envelope, event)
+
+
+def test_change_events(broker, topic, tmp_path):
+    send_event(broker, topic, ROW, WRITTEN)
     for options in ({}, {"current_state": True}, {"value_format": "json-schema", "envelope": "debezium"}):
         (found,) = fields(headwater.scan(topic, broker, **options).to_arrow())
         assert list(found.items()) == list(EXPECTED.items())
     headwater.export(topic, broker, tmp_path, columns=["day", "at", "price"])
     assert fields(ds.dataset(tmp_path).to_table()) == [{name: EXPECTED[name] for name in ("day", "at", "price")}]
+
+
+def test_change_events_without_encoded_values_have_the_columns_of_their_row(broker, topic, tmp_path):
+    send_event(broker, topic, {"id": INT, "name": TEXT, "note": optional(TEXT)}, {"id": 1, "name": "2024-02-29"})
+    expected = [{"id": 1, "name": "2024-02-29", "note": None}]
+    for current_state in (False, True):
+        assert fields(headwater.scan(topic, broker, current_state=current_state).to_arrow()) == expected
+    headwater.export(topic, broker, tmp_path, current_state=True)
+    assert fields(ds.dataset(tmp_path).to_table()) == expected
 
 
 def test_a_later_version_adds_a_date(broker, topic):
@@ -107,8 +127,7 @@ def test_a_table_with_encoded_values_names_its_retype(broker, topic, tmp_path, n
     schemas = ROW | {"inner": struct("Inner", day=ROW["day"], n=INT)}
     schema = struct("Order", **{name: schemas[name] for name in names})
     value = {name: (WRITTEN | {"inner": inner})[name] for name in names}
-    # Without the indexes, it is read like any other JSON Schema.
-    send(broker, topic, json.loads(json.dumps(schema).replace("connect.index", "index")), value)
+    send_as_before(broker, topic, schema, value)
     headwater.export(topic, broker, tmp_path, **options)
     Rest(broker.console().url).call("DELETE", f"/subjects/{topic}-value")
     send(broker, topic, schema, value)
@@ -126,3 +145,43 @@ def test_a_table_with_encoded_values_names_its_retype(broker, topic, tmp_path, n
     headwater.export(topic, broker, tmp_path)
     decoded = {name: EXPECTED[name] for name in ("price", "numeric", "ratio", "tags") if name in names}
     assert fields(ds.dataset(tmp_path).to_table()) == [value | decoded] * (1 if "current_state" in options else 3)
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+@pytest.mark.parametrize("value_schema", [None, "price string, ...", "price string, day string"])
+def test_a_table_of_an_earlier_release_keeps_the_encoded_values(broker, topic, tmp_path, monkeypatch, value_schema):
+    schema = struct("Order", price=ROW["price"], day=ROW["day"])
+    value = {"price": "B88=", "day": 19782}
+    send_as_before(broker, topic, schema, value)
+    with monkeypatch.context() as patch:
+        patch.setattr("headwater.lake._state.state.FORMAT_VERSION", 4)
+        headwater.export(topic, broker, tmp_path, value_schema=value_schema)
+    (stored,) = fields(ds.dataset(tmp_path).to_table())
+    assert stored["price"] == "B88="
+    for rows in (2, 3):
+        send(broker, topic, schema, value)
+        assert fields(headwater.scan(topic, broker, lake=tmp_path).to_arrow()) == [stored] * rows
+        headwater.export(topic, broker, tmp_path)
+        assert fields(ds.dataset(tmp_path).to_table()) == [stored] * rows
+    headwater.export(topic, broker, tmp_path, retype=True, value_schema="price decimal(10, 2)[base64], ...")
+    send(broker, topic, schema, value)
+    headwater.export(topic, broker, tmp_path)
+    assert ds.dataset(tmp_path).to_table()["price"].to_pylist() == [EXPECTED["price"]] * 4
+
+
+def test_only_a_sink_of_an_earlier_release_keeps_the_encoded_values(broker, topic, tmp_path):
+    def prices(table):
+        sink = connect.SqlSink(url=f"sqlite:///{tmp_path}/db", topic=topic, table=table)
+        connect.Runner({f"prices-{table}": sink}, broker).catch_up()
+        return [price for (price,) in database(f"select price from {table}")]
+
+    database = SqliteFile(tmp_path / "db")
+    schema = struct("Order", id=INT, price=ROW["price"])
+    send_as_before(broker, topic, schema, {"id": 1, "price": "B88="})
+    assert prices("old") == ["B88="]
+    database("update headwater_positions set state = json_remove(state, '$.keeps_encodings')")
+    send(broker, topic, schema, {"id": 2, "price": "B88="})
+    assert prices("old") == ["B88=", "B88="]
+    with headwater.Admin(broker) as admin:
+        admin.delete_records({(topic, 0): 1})
+    assert prices("new") == [19.99]

@@ -160,6 +160,8 @@ class SqlSink(DatabaseConnector, RowSink):
             self._order = KeyOrder(database, beside(self.table, _KEYS), context.name)
             columns = [*self._key, *database.columns(self.table)]
             self._record_keys = RecordKeys(database, self.table, state)
+        if state.keeps_encodings:
+            self._decoder.keep_encodings()
         self._decoder.resume(state.lineages, columns, ignores_case=database.ignores_case)
         return state.position
 

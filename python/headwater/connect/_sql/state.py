@@ -37,6 +37,8 @@ class State:
         time_forms: in SQLite, the form of the first timestamp in each column of text.
         single_partition_times: the latest `Place.times` of an upsert while the topic had one partition.
         deleted_keys: how many deletions `headwater_keys` has got since they were last dropped.
+        keeps_encodings: whether the values of a JSON Schema stay as Kafka Connect has encoded them. An earlier release
+            stored them like that, and its state lacks this field.
     """
 
     table: str
@@ -55,6 +57,7 @@ class State:
     time_forms: dict[str, str] = field(default_factory=dict)
     single_partition_times: list[int] = field(default_factory=list)
     deleted_keys: int = 0
+    keeps_encodings: bool = True
 
 
 def beside(table: str, name: str) -> str:
@@ -71,7 +74,7 @@ class StateStore:
         self._pipeline = pipeline
         self._table = table
         self._positions = beside(table, POSITIONS)
-        self._text = dumps(vars(State(table)))
+        self._text = dumps(vars(State(table, keeps_encodings=False)))
 
     @property
     def state(self) -> State:
