@@ -15,7 +15,7 @@ from support.wire import Connection
 
 SETTINGS = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-    "super.users": "User:ANONYMOUS",
+    "allow.everyone.if.no.acl.found": "true",
 }
 
 
@@ -78,6 +78,20 @@ def test_another_topic_that_appears_between_the_attempts_is_a_conflict(proxy, ad
     ours = {"partitions": 2, "topic_config": {"retention.ms": 5000}}
     assert code_of(admin.create_topic, "contested", **ours) == "TOPIC_ALREADY_EXISTS"
     admin.delete_topics("contested")
+
+
+def test_a_user_who_may_not_describe_the_topic_gets_no_false_conflict(proxy, admin):
+    admin.create_acls(Acl("ANONYMOUS", "create", "topic", "hidden"))
+    proxy.lose("CreateTopics")
+    with pytest.raises(BrokerError, match=r"the outcome is unknown.*\nhint: .*`describe`") as raised:
+        admin.create_topic("hidden")
+    assert (raised.value.kind, raised.value.code) == ("outcome_unknown", None)
+
+    assert code_of(admin.create_topic, "hidden") == "TOPIC_ALREADY_EXISTS"
+    proxy.lose("CreateTopics")
+    admin.create_topic("hidden", exist_ok=True)
+    admin.delete_acls(AclFilter(principal="ANONYMOUS"))
+    assert "hidden" in admin.list_topics()
 
 
 def test_offsets_and_a_group_are_deleted(proxy, admin):

@@ -86,6 +86,9 @@ pub enum ClientError {
         /// The broker's error message, if it sent one.
         message: Option<String>,
     },
+    /// Check the state: the call was repeated after a lost response and met this conflict, which may be its own effect.
+    #[error("{}", self.explain())]
+    OutcomeUnknown(#[source] Box<ClientError>),
     /// Upgrade the broker: it does not support a feature that the call needs.
     #[error("{}", self.explain())]
     Unsupported {
@@ -223,6 +226,11 @@ impl Explain for ClientError {
             Self::Unsupported { node, feature, hint } => {
                 format!("{node} does not support {feature}").explain().and_hint(*hint)
             }
+            Self::OutcomeUnknown(conflict) => format!(
+                "the outcome is unknown: a response was lost, and the repeated call may have met its own effect: {}",
+                conflict.explain().message()
+            )
+            .with_hint("with the permission `describe`, the client can tell these cases apart"),
             Self::Advertised(error) => error.explain(),
             Self::WrongCluster(error) => error.explain(),
             Self::TooLarge(error) => error.explain(),
@@ -358,6 +366,14 @@ impl ClientError {
     /// Returns whether the broker rejected the request with this code.
     pub fn is(&self, code: ErrorCode) -> bool {
         matches!(self, Self::Rejected { code: own, .. } if *own == code)
+    }
+
+    /// Returns whether a call that creates a topic has found one, whoever has created it.
+    pub fn is_existing_topic(&self) -> bool {
+        match self {
+            Self::OutcomeUnknown(conflict) => conflict.is_existing_topic(),
+            _ => self.is(ErrorCode::TopicAlreadyExists),
+        }
     }
 }
 

@@ -174,6 +174,9 @@ impl From<ClientError> for Error {
                 Self::new(StatusCode::UNPROCESSABLE_ENTITY, "RECORD_TOO_LARGE", message)
                     .hint("read it with a Kafka client, and choose a range without it")
             }
+            (ClientError::OutcomeUnknown(_), _) => {
+                Self::new(StatusCode::BAD_GATEWAY, "OUTCOME_UNKNOWN", error)
+            }
             (ClientError::Misuse(_), _) => Self::invalid(error),
             (_, code) => Self::kafka(code.unwrap_or(ErrorCode::UnknownServerError), error),
         }

@@ -177,6 +177,7 @@ impl IntoPyErr for ClientError {
 
 fn kind_of(error: &ClientError) -> Option<&'static str> {
     match error {
+        ClientError::OutcomeUnknown(_) => Some("outcome_unknown"),
         ClientError::PolledTooLate(_) => Some("polled_too_late"),
         ClientError::Config(ConfigError::Unknown { nearest: None, .. }) => Some("unknown_setting"),
         ClientError::Config(ConfigError::Unknown { .. }) => Some("misspelled_setting"),

@@ -307,7 +307,7 @@ impl Topic {
             ..NewTopic::default()
         };
         match only(self.admin.create_topics(&[topic], false).await?) {
-            Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => sleep(PAUSE).await,
+            Err(error) if error.is_existing_topic() => sleep(PAUSE).await,
             outcome => drop(outcome?),
         }
         self.read().await

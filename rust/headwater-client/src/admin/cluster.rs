@@ -42,9 +42,10 @@ impl Admin {
         };
         let attempts = Attempts::new();
         let attempt = || attempts.run(self.describe_once(true), unregister());
-        let outcome = self.client.retrying(self.limit(), &operation, attempt).await;
-        let was_registered = |before: &ClusterDescription| before.nodes.iter().any(|node| node.id == node_id);
-        if attempts.explain(&outcome, ErrorCode::BrokerIdNotRegistered, was_registered) {
+        let mut outcome = self.client.retrying(self.limit(), &operation, attempt).await;
+        let was_registered =
+            |before: &ClusterDescription| Some(before.nodes.iter().any(|node| node.id == node_id));
+        if attempts.explain(&mut outcome, ErrorCode::BrokerIdNotRegistered, was_registered) {
             Ok(())
         } else {
             outcome

@@ -76,8 +76,9 @@ impl Admin {
             let operation = || format!("deleting group {group}");
             let attempts = Attempts::new();
             let attempt = || attempts.run(self.has_group(group), self.delete_group_once(group));
-            let outcome = self.client.retrying_group(group, self.limit(), &operation, attempt).await;
-            let is_deleted = attempts.explain(&outcome, ErrorCode::GroupIdNotFound, |existed| *existed);
+            let mut outcome = self.client.retrying_group(group, self.limit(), &operation, attempt).await;
+            let is_deleted =
+                attempts.explain(&mut outcome, ErrorCode::GroupIdNotFound, |existed| Some(*existed));
             ((*group).to_owned(), if is_deleted { Ok(()) } else { outcome })
         });
         Ok(join_all(calls).await.into_iter().collect())
@@ -114,10 +115,10 @@ impl Admin {
         let mut outcomes = self.client.retrying_group(group, self.limit(), &operation, attempt).await?;
         for (name, outcome) in &mut outcomes {
             let was_member = |before: &GroupDescription| {
-                before.members.iter().any(|member| match name {
+                Some(before.members.iter().any(|member| match name {
                     MemberName::Id(id) => member.member_id == *id,
                     MemberName::Instance(id) => member.group_instance_id.as_ref() == Some(id),
-                })
+                }))
             };
             if attempts.explain(outcome, ErrorCode::UnknownMemberId, was_member) {
                 *outcome = Ok(());
@@ -262,9 +263,9 @@ impl Admin {
         };
         let attempts = Attempts::new();
         let attempt = || attempts.run(self.has_group(group), delete());
-        let outcome = self.client.retrying_group(group, self.limit(), &operation, attempt).await;
+        let mut outcome = self.client.retrying_group(group, self.limit(), &operation, attempt).await;
         // A group can disappear with its last offset.
-        if attempts.explain(&outcome, ErrorCode::GroupIdNotFound, |existed| *existed) {
+        if attempts.explain(&mut outcome, ErrorCode::GroupIdNotFound, |existed| Some(*existed)) {
             return Ok(partitions.iter().map(|partition| (partition.clone(), Ok(()))).collect());
         }
         outcome

@@ -139,8 +139,8 @@ impl Admin {
             };
             let attempts = Attempts::new();
             let attempt = || attempts.run(self.has_credential(request), change());
-            let outcome = self.client.retrying(self.limit(), &operation, attempt).await;
-            if !attempts.explain(&outcome, ErrorCode::ResourceNotFound, |existed| *existed) {
+            let mut outcome = self.client.retrying(self.limit(), &operation, attempt).await;
+            if !attempts.explain(&mut outcome, ErrorCode::ResourceNotFound, |existed| Some(*existed)) {
                 outcome?;
             }
         }

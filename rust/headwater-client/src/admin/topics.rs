@@ -47,7 +47,7 @@ impl Admin {
         let attempts = Attempts::new();
         let mut outcomes = self.mutate("creating topics", items, &attempts, attempt).await?;
         for topic in topics.iter().filter(|_| !validate_only) {
-            let was_missing = |before: &Sizes| before.get(&topic.name) == Some(&0);
+            let was_missing = |before: &Sizes| before.get(&topic.name).map(|size| *size == 0);
             if let Some(outcome) = outcomes.get_mut(&topic.name)
                 && attempts.explain(outcome, ErrorCode::TopicAlreadyExists, was_missing)
                 && let Some(found) = self.find_as_requested(topic).await.transpose()
@@ -106,7 +106,7 @@ impl Admin {
         let attempts = Attempts::new();
         let mut outcomes = self.mutate("deleting topics", topics, &attempts, attempt).await?;
         for (name, outcome) in &mut outcomes {
-            let existed = |before: &Sizes| before.get(name).is_some_and(|size| *size > 0);
+            let existed = |before: &Sizes| before.get(name).map(|size| *size > 0);
             if attempts.explain(outcome, ErrorCode::UnknownTopicOrPartition, existed) {
                 *outcome = Ok(());
             }
@@ -138,7 +138,7 @@ impl Admin {
         let mut outcomes = self.mutate("creating partitions", topics, &attempts, attempt).await?;
         for (name, addition) in additions.iter().filter(|_| !validate_only) {
             let count = usize::try_from(addition.count).unwrap_or(0);
-            let was_smaller = |before: &Sizes| before.get(name).is_some_and(|size| *size < count);
+            let was_smaller = |before: &Sizes| before.get(name).map(|size| *size < count);
             if let Some(outcome) = outcomes.get_mut(name)
                 && attempts.explain(outcome, ErrorCode::InvalidPartitions, was_smaller)
             {

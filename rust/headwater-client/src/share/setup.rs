@@ -254,9 +254,9 @@ async fn create_dead_letter_topic(admin: &Admin, group: &str) -> Result<String, 
     match Configs::read(admin, Destination::Any, &ConfigResource::Topic(name.clone())).await {
         Ok(existing) if existing.value(ACCEPTS_LETTERS) == Some("true") => Ok(name),
         // The user may not check it. If it takes no letters, records wait for them, which is better than dropping them.
-        Err(denied) if denied.is_authorization() && error.is(ErrorCode::TopicAlreadyExists) => Ok(name),
+        Err(denied) if denied.is_authorization() && error.is_existing_topic() => Ok(name),
         // Another worker has just created it.
-        Err(unknown) if unknown.retriable() && error.is(ErrorCode::TopicAlreadyExists) => Err(unknown),
+        Err(unknown) if unknown.retriable() && error.is_existing_topic() => Err(unknown),
         _ => Err(error),
     }
 }

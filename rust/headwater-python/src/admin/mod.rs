@@ -100,8 +100,7 @@ impl Admin {
         call(slf, async move |py, this| {
             let mut created = this.style.wait(py, this.inner.create_topics(&[topic], validate_only)).await?;
             if exist_ok {
-                let exists = |error: &ClientError| error.is(ErrorCode::TopicAlreadyExists);
-                created.retain(|_, outcome| !outcome.as_ref().is_err_and(exists));
+                created.retain(|_, outcome| !outcome.as_ref().is_err_and(ClientError::is_existing_topic));
             }
             all_or_error(py, created).map(|_| ())
         })

@@ -1,8 +1,8 @@
 //! `headwater topic create`
 
 use clap::Args;
+use headwater_client::ClientError;
 use headwater_client::admin::{CreatedTopic, NewTopic};
-use headwater_client::{ClientError, ErrorCode};
 use serde::Serialize;
 
 use crate::client_flags::ClientFlags;
@@ -96,7 +96,7 @@ impl Create {
                 partitions: Some(topic.partitions).filter(|count| *count >= 0),
                 replication_factor: Some(topic.replication_factor).filter(|count| *count >= 0),
             }),
-            Err(error) if self.if_not_exists && error.code() == Some(ErrorCode::TopicAlreadyExists) => {
+            Err(error) if self.if_not_exists && error.is_existing_topic() => {
                 Ok(Row { name, created: false, id: None, partitions: None, replication_factor: None })
             }
             Err(error) => Err(error.clone().into()),
