@@ -84,7 +84,9 @@ pub(crate) enum Command {
     Copy(Box<commands::copy::CopyRecords>),
     Sql(Box<commands::sql::Sql>),
     Export(Box<commands::export::Export>),
+    #[command(subcommand)]
     Lake(commands::lake::Lake),
+    #[command(subcommand)]
     Connect(commands::connect::Pipelines),
 }
 

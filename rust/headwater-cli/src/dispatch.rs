@@ -6,7 +6,7 @@ use crate::arguments::{Arguments, Command, ToolCommand};
 use crate::client_flags::describe_outage;
 use crate::failure::{EXIT_SUCCESS, Failure, print_to_stderr, prints_json};
 use crate::logging::log_to_stderr;
-use crate::python::Outcome;
+use crate::python::{Outcome, PythonCommand};
 use crate::session::{self, Session};
 
 /// A command that fails after this time has probably waited for the cluster.
@@ -24,10 +24,10 @@ pub(crate) fn run(arguments: Arguments) -> Outcome {
 
 fn run_command(command: Command) -> Result<Outcome, Failure> {
     match command {
-        Command::Connect(pipelines) => return pipelines.for_python().map(Outcome::Python),
+        Command::Connect(pipelines) => return PythonCommand::new("connect", &pipelines).map(Outcome::Python),
         Command::Copy(copy) => return copy.for_python().map(Outcome::Python),
         Command::Export(export) => return export.for_python().map(Outcome::Python),
-        Command::Lake(lake) => return lake.for_python().map(Outcome::Python),
+        Command::Lake(lake) => return PythonCommand::new("lake", &lake).map(Outcome::Python),
         Command::Sql(sql) => return sql.for_python().map(Outcome::Python),
         Command::Tool(ToolCommand::Produce(produce)) if produce.has_files() => {
             return produce.for_python().map(Outcome::Python);

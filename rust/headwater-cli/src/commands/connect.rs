@@ -4,28 +4,19 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::client_flags::ClientFlags;
-use crate::failure::Failure;
 use crate::options::examples;
-use crate::python::PythonCommand;
 
 /// Move data between topics and databases, files, MQTT and lake tables (experimental)
-#[derive(Debug, Args)]
+#[derive(Debug, Subcommand, Serialize)]
+#[serde(tag = "action", rename_all = "snake_case")]
 #[command(
-    arg_required_else_help = true,
     after_help = examples!(
         "headwater connect check pipelines.toml",
         "headwater connect run pipelines.toml",
         "headwater connect status",
     )
 )]
-pub(crate) struct Pipelines {
-    #[command(subcommand)]
-    action: Action,
-}
-
-#[derive(Debug, Subcommand, Serialize)]
-#[serde(tag = "action", rename_all = "snake_case")]
-enum Action {
+pub(crate) enum Pipelines {
     /// Move the data that exists now, and take the pipelines over from any other runner
     #[command(after_help = examples!(
         "headwater connect run pipelines.toml",
@@ -58,7 +49,7 @@ enum Action {
 }
 
 #[derive(Debug, Args, Serialize)]
-struct Selection {
+pub(crate) struct Selection {
     /// A TOML file with one table per pipeline
     file: String,
 
@@ -72,7 +63,7 @@ struct Selection {
 }
 
 #[derive(Debug, Args, Serialize)]
-struct Options {
+pub(crate) struct Options {
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -80,10 +71,4 @@ struct Options {
     #[command(flatten)]
     #[serde(flatten)]
     client: ClientFlags,
-}
-
-impl Pipelines {
-    pub(crate) fn for_python(&self) -> Result<PythonCommand, Failure> {
-        PythonCommand::new("connect", &self.action)
-    }
 }

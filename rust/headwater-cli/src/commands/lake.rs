@@ -5,28 +5,19 @@ use headwater_arrow::parse_time;
 use serde::Serialize;
 
 use crate::client_flags::ClientFlags;
-use crate::failure::Failure;
 use crate::options::examples;
-use crate::python::PythonCommand;
 use crate::values::StorageFlags;
 
 /// Check exported tables, and erase rows from them
-#[derive(Debug, Args)]
+#[derive(Debug, Subcommand, Serialize)]
+#[serde(tag = "action", rename_all = "snake_case")]
 #[command(
-    arg_required_else_help = true,
     after_help = examples!(
         "headwater lake status lake",
         "headwater lake erase lake/orders --filter 'email = ann@example.com' --dry-run",
     )
 )]
-pub(crate) struct Lake {
-    #[command(subcommand)]
-    action: Action,
-}
-
-#[derive(Debug, Subcommand, Serialize)]
-#[serde(tag = "action", rename_all = "snake_case")]
-enum Action {
+pub(crate) enum Lake {
     /// Show the rows, bad rows, lag, last commit and last error of each table
     ///
     /// A table is complete until a time if its topic has no older record that remains to be exported.
@@ -85,7 +76,7 @@ enum Action {
 }
 
 #[derive(Debug, Args, Serialize)]
-struct Options {
+pub(crate) struct Options {
     /// Iceberg catalog from `.pyiceberg.yaml`
     #[arg(long, value_name = "NAME")]
     catalog: Option<String>,
@@ -102,10 +93,4 @@ fn time_ms(text: &str) -> Result<i64, &'static str> {
     parse_time(text)
         .and_then(|time| i64::try_from(time.as_millis()).ok())
         .ok_or("expected a date, a time such as 2026-07-01T10:15Z, or `@MILLISECONDS`")
-}
-
-impl Lake {
-    pub(crate) fn for_python(&self) -> Result<PythonCommand, Failure> {
-        PythonCommand::new("lake", &self.action)
-    }
 }
