@@ -156,6 +156,42 @@ def test_csv_has_the_formats_of_the_screen(console, broker, topic, write, *, que
     assert len(taken(console)) == 1
 
 
+@pytest.mark.parametrize("wrapped", ["nothing", "the key", "both"])
+def test_change_events_are_whole_as_on_the_screen(console, topic, write, wrapped):
+    def as_json(payload, is_wrapped):
+        return json.dumps({"schema": None, "payload": payload} if is_wrapped else payload)
+
+    def event(n):
+        change = {"op": "u", "before": {"n": n}, "after": {"n": n + 1}, "source": {"connector": "postgresql"}}
+        return as_json(change, wrapped == "both")
+
+    write(range(2), event, key=lambda n: as_json({"id": n}, wrapped != "nothing"))
+    console.go(f"topics/{topic}?filter=before.n+%3D+1")
+    expect(console.column(VALUE)).to_have_text([re.compile(r'^{"op": "u", "before"')])
+    (row,) = taken(console).to_dict("records")
+    assert (row["op"], row["before"], row["after"]) == ("u", {"n": 1}, {"n": 2})
+    assert row["__key"] == ('{"id": 1}' if wrapped == "nothing" else {"id": 1})
+
+
+def test_an_empty_range_says_why(console, topic, write):
+    write(range(9), timestamp=lambda n: NOON + n)
+    for bounds in ("start=2&end=1", "start=-1&end=-2", f"start=@{NOON + 5}&end=@{NOON}"):
+        console.go(f"topics/{topic}?{bounds}")
+        console.shows("The start is after the end")
+        console.shows("Choose an earlier start")
+        console.go(f"topics/{topic}?start=1&end=1")
+        console.shows("No records in this range")
+
+
+def test_an_invalid_value_is_named_as_in_the_form(console, topic):
+    console.go(f"topics/{topic}")
+    console.click("Produce record")
+    for name, message in ("Base64", "A value is not base64"), ("Long", "The value: expected the format long"):
+        console.fill({"Value": "{", "Format of Value": name})
+        console.click("Send")
+        console.shows(message)
+
+
 def test_a_download_that_fails_late_says_so(console, topic, write):
     write(range(3), lambda n: json.dumps({"n": n}), headers=lambda n: {"h": b"\xff" if n == 2 else b"text"})
     saved = []

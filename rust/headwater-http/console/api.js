@@ -21,6 +21,7 @@ const HINTS = {
   UNKNOWN_TOPIC_OR_PARTITION: "check the name, or create the topic on the page Topics",
   UNKNOWN_PARTITION: "the tab Partitions of the topic lists them, starting at 0",
   OFFSET_OUT_OF_RANGE: "choose another position; the tab Partitions of the topic shows the offsets that exist",
+  LEADER_NOT_AVAILABLE: "try again, or choose other partitions; the page Doctor finds what has failed",
   NOT_TEXT: "choose Base64 under Bytes, or the format Parquet",
   TOKEN_REQUIRED: "open the link that was shown when this console started",
   LOGIN_REQUIRED: "log in again",

@@ -32,6 +32,23 @@ use crate::sources::{Bounds, Topic, TopicSource};
 use crate::types::warnings::listed;
 
 impl ScanPlan {
+    /// Compares the start with the end in these partitions, as far as that needs no lookup.
+    ///
+    /// # Errors
+    /// [`ScanError::Reversed`].
+    pub fn check_order(&self, partitions: &[i32]) -> Result<(), ScanError> {
+        let ScanPlan { start, end, .. } = self;
+        let offsets = partitions
+            .iter()
+            .filter_map(|&partition| start.offset_of(partition).zip(end.offset_of(partition)));
+        let is_reversed = offsets.chain(start.time_ms.zip(end.time_ms)).any(|(start, end)| start > end);
+        let counts_are_reversed = match (&start.offsets, &end.offsets) {
+            (Some(BeforeEnd(start)), Some(BeforeEnd(end))) => start < end,
+            _ => false,
+        };
+        if is_reversed || counts_are_reversed { Err(ScanError::Reversed) } else { Ok(()) }
+    }
+
     /// Returns the extent that the plan already has, after checking that the topic is the same, or else looks it up.
     pub(super) fn extent_in(&self, source: &mut dyn TopicSource) -> Result<Arc<Extent>, ScanError> {
         match &self.extent {
@@ -50,7 +67,7 @@ impl Extent {
         let chosen = partitions_to_read(plan, source.topic())?;
         let name = source.topic().name.clone();
         let failed = |error| ScanError::source(&name, error);
-        check_order(plan, chosen.iter().copied())?;
+        plan.check_order(&chosen)?;
         plan.interrupt.check()?;
         let bounds = source.bounds(&chosen, &*plan.interrupt).map_err(failed)?;
         let found = Vec::from_iter(chosen.into_iter().zip(bounds));
@@ -101,17 +118,6 @@ fn partitions_to_read(plan: &ScanPlan, topic: &Topic) -> Result<Vec<i32>, ScanEr
     )?;
     chosen.retain(|partition| seen.insert(*partition));
     Ok(chosen)
-}
-
-fn check_order(plan: &ScanPlan, partitions: impl Iterator<Item = i32>) -> Result<(), ScanError> {
-    let ScanPlan { start, end, .. } = plan;
-    let offsets = partitions.filter_map(|partition| start.offset_of(partition).zip(end.offset_of(partition)));
-    let is_reversed = offsets.chain(start.time_ms.zip(end.time_ms)).any(|(start, end)| start > end);
-    let counts_are_reversed = match (&start.offsets, &end.offsets) {
-        (Some(BeforeEnd(start)), Some(BeforeEnd(end))) => start < end,
-        _ => false,
-    };
-    if is_reversed || counts_are_reversed { Err(ScanError::Reversed) } else { Ok(()) }
 }
 
 /// Compares the offsets of a plan with the partitions, and collects the differences.

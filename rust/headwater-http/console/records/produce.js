@@ -97,6 +97,12 @@ function filledHeaders(headers) {
   return headers.filter((header) => !isUnnamed(header)).map(({ isNew, ...header }) => header);
 }
 
+/** Throws the error of a write without the number of the only record, and with the names of the form's fields. */
+function inTermsOfForm(error) {
+  error.message = error.message.replace(/^record 0: | of record 0\b/, "").replace(/^`(key|value)_base64`/, "a $1");
+  throw error;
+}
+
 /** Returns the `parts` for which the registry has a subject of `topic`, or the `error` of the registry. */
 const schemasOf = (topic) => call("GET", `../../subjects${queryString({ subjectPrefix: `${topic}-` })}`).then(
   (subjects) => ({ parts: PARTS.filter((name) => subjects.includes(`${topic}-${name}`)) }),
@@ -144,7 +150,8 @@ function ProduceForm({ topic: source, record, formats, close }) {
       body.records[0] = withContent(body.records[0], name, bytes);
       if (!keepsBytes && !(format in PLAIN_FORMATS)) body[`${name}_format`] = format;
     }
-    const { offsets: [written] } = await call("POST", path("topics", topic, "records"), body);
+    const { offsets: [written] } = await call("POST", path("topics", topic, "records"), body)
+      .catch(inTermsOfForm);
     changed(`Written to ${topic}, partition ${written.partition}, offset ${written.offset}`);
     close();
   }

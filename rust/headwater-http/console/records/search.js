@@ -36,12 +36,13 @@ async function extend(page, topic, selection, signal) {
   };
 }
 
-function NoRecords({ complete, search, filter }) {
+function NoRecords({ complete, selection: { search, filter, end } }) {
   if (!complete) return html`<${Empty} title="No records found so far">A part of the range has not been read.<//>`;
   if (search || filter) {
     const advice = filter ? " In a filter, upper and lower case differ, except in the text after ~." : "";
     return html`<${Empty} title="No matching records">No record in this range matches the search.${advice}<//>`;
   }
+  if (end) return html`<${Empty} title="No records in this range">Choose an earlier start, or a later end.<//>`;
   return html`<${Empty} title="No records">Produce a record, or choose another start.<//>`;
 }
 
@@ -78,8 +79,7 @@ export function Search({ topic, selection, asColumns, shown }) {
     <${Warnings} texts=${page.warnings} />
     ${records.length
       ? html`<${RecordList} records=${records} topicId=${page.topic_id} asColumns=${asColumns} />`
-      : !busy && !error && html`<${NoRecords} complete=${complete} search=${selection.search}
-        filter=${selection.filter} />`}
+      : !busy && !error && html`<${NoRecords} complete=${complete} selection=${selection} />`}
     ${busy && html`<${Loading}>Reading…<button onClick=${page.stop}>Stop</button><//>`}
     <${Pager} previous=${knowsPrevious ? "Previous" : "First"} onPrevious=${from && onPrevious}
       onNext=${!busy && !complete && page.next && (() => turn(pageNumber + 1, page.next))}>

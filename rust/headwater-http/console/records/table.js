@@ -3,8 +3,17 @@
 import { call, path, request } from "../api.js";
 import { queryString } from "../router.js";
 
-// What keeps every record as a row, by the code of the error with which a scan would stop.
-const CHOICES = { AMBIGUOUS_FORMAT: { bad_rows: "column" }, AMBIGUOUS_ENVELOPE: { envelope: "none" } };
+const isObject = (text) => /^\s*\{/.test(text);
+
+/** The screen opens only the envelope of Kafka Connect. By default, a scan also takes the row out of a change event. */
+function envelopeOf({ records, selection }) {
+  // No other JSON is decoded.
+  const isOpened = (name) => records.some((record) => record.decoded?.[name] && isObject(record[name]));
+  if (!isOpened("key") && !isOpened("value")) return "none";
+  // `none` would leave the keys closed, and `connect` rejects values that are text.
+  const hasFields = records.some(({ decoded, value }) => isObject(decoded?.value ?? value));
+  return isOpened("value") || (hasFields && selection.value_format !== "string") ? "connect" : undefined;
+}
 
 /** Returns the selection of a page or tail as a scan takes it. */
 export async function scanSelection(topic, { order, ...selection }, signal) {
@@ -27,14 +36,11 @@ export async function tableOptions(topic, view, signal) {
   // A scan decodes keys only on request.
   const hasDecodedKeys = view.records.some(({ decoded }) => decoded?.key);
   const options = { ...selection, key_format: selection.key_format ?? (hasDecodedKeys ? "auto" : undefined) };
+  options.envelope = envelopeOf(view);
   // The server samples the values before it answers. Without a search and with one column, that takes no time.
   const probe = { search: null, filter: null, columns: "__offset", value_format: options.value_format ?? "auto" };
-  for (;;) {
-    const url = path("topics", topic, "records.arrow") + queryString({ ...options, ...probe });
-    const error = await request("GET", url, { signal }).then(({ body }) => body.cancel(), (error) => error);
-    const choice = CHOICES[error?.code];
-    // The download or the program reports any other error itself.
-    if (!choice || Object.keys(choice).some((name) => options[name])) return options;
-    Object.assign(options, choice);
-  }
+  const url = path("topics", topic, "records.arrow") + queryString({ ...options, ...probe });
+  const error = await request("GET", url, { signal }).then(({ body }) => body.cancel(), (error) => error);
+  // The download or the program reports any other error itself.
+  return error?.code === "AMBIGUOUS_FORMAT" ? { ...options, bad_rows: "column" } : options;
 }

@@ -45,7 +45,8 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    /// Looks up the offsets. Fails if `start` names one that was deleted or never written, or a time that has expired.
+    /// Looks up the offsets. Fails if `start` names one that was deleted or never written, or a time that has expired,
+    /// or if it is after the end.
     pub(crate) async fn find(
         caller: &Caller,
         topic: &str,
@@ -53,10 +54,17 @@ impl Selection {
         places: (&ScanBound, &ScanBound),
         isolation: IsolationLevel,
     ) -> Result<Self> {
+        let (start, end) = places;
+        // A cursor has offsets by partition, and may have passed the other position. Otherwise all partitions agree.
+        if start.by_partition().is_none() && end.by_partition().is_none() {
+            let plan = ScanPlan { start: start.clone(), end: end.clone(), ..ScanPlan::default() };
+            plan.check_order(&[0])
+                .map_err(|error| Error::from(error).hint("choose an earlier start, or a later end"))?;
+        }
         let admin = caller.briefly();
         let selection =
             Self::in_topic(&admin, &caller.topic(topic).await?, partitions, places, isolation).await?;
-        if let Some(loss) = selection.expired(&admin, places.0).await?.first() {
+        if let Some(loss) = selection.expired(&admin, start).await?.first() {
             return Err(Error::kafka(ErrorCode::OffsetOutOfRange, loss.to_string())
                 .hint("choose a later `start`, or `earliest` to read the records that are left"));
         }
