@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import re
 import shutil
+import sys
 from contextlib import closing
 from pathlib import Path
+from subprocess import PIPE, Popen
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
@@ -117,6 +119,27 @@ def test_a_large_write_names_the_full_disk(tmp_path: Path, then: str) -> None:
             filler.unlink()
             until(lambda: producer.buffered_bytes == 0, "the buffered records are not retried")
             producer.close()
+
+
+def test_a_write_that_fits_the_buffer_names_the_full_disk_while_it_waits(tmp_path: Path) -> None:
+    run("ip link set lo up")
+    run(f"mount -t tmpfs -o size={DISK_BYTES} tmpfs {tmp_path}")
+    filler = tmp_path / "filler"
+    program = """
+import sys, headwater
+producer = headwater.Producer(sys.argv[1], delivery_timeout_ms=3_600_000)
+print(producer.send("events", bytes(500_000)).result().offset)
+"""
+    with Server(tmp_path / "data") as server:
+        headwater("topic", "create", "events", "--partitions", "1", "--bootstrap", server.bootstrap)
+        filler.write_bytes(bytes(shutil.disk_usage(tmp_path).free - RESERVE_BYTES // 2))
+        until(lambda: headwater("cluster", "status", "-b", server.bootstrap, check=False).returncode == 4, "a verdict")
+        with Popen([sys.executable, "-c", program, server.bootstrap], stdout=PIPE, stderr=PIPE, text=True) as writer:
+            try:
+                assert re.search(r"retrying.*out of disk space", writer.stderr.readline())
+            finally:
+                filler.unlink()
+            assert writer.communicate()[0] == "0\n"
 
 
 @pytest.mark.slow

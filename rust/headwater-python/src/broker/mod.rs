@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use headwater_broker::config::{broker_keys, nearest_key, settings_without_file};
+use headwater_broker::config::{broker_keys, nearest_key, settings_in_process};
 use headwater_broker::{BrokerConfig, ConfigError, FaultSource, Listener, StartError};
 use headwater_client::Bootstrap;
 use headwater_env::net::MemoryNetwork;
@@ -131,7 +131,7 @@ impl Prepared {
         };
         let arguments =
             Arguments { listen: listen.map(str::to_owned), config: config.iter().cloned().collect() };
-        let settings = settings_without_file().into_iter().chain(config.iter().cloned());
+        let settings = settings_in_process().into_iter().chain(config.iter().cloned());
         let (mut settings, unknown) = BrokerConfig::from_properties(Some(directory.clone()), settings)
             .map_err(|error| error.into_py_err(py))?;
         if let Some(key) = unknown.first() {
@@ -186,10 +186,11 @@ impl Prepared {
 
 /// Logs what `HEADWATER_LOG` selects. By default, a program only gets what would otherwise leave its user guessing:
 /// what a slow start waits for, the lasting problems of a broker, records that it may have lost, warnings about its
-/// security settings, and an advertised address that a client cannot reach.
+/// security settings, an advertised address that a client cannot reach, and a producer that waits for a full disk.
 pub(crate) fn start_log() {
     const DEFAULT: &str = "off,headwater_broker::startup=info,headwater_broker::cluster::problems=error,headwater_python::broker=warn,\
-        headwater::data_loss=warn,headwater_client::client::advertised=warn";
+        headwater::data_loss=warn,headwater_client::client::advertised=warn,\
+        headwater_client::producer::sender::complete_batches=warn";
     static STARTED: std::sync::Once = std::sync::Once::new();
     STARTED.call_once(|| {
         headwater_cli::log_to_stderr(std::env::var("HEADWATER_LOG").as_deref().unwrap_or(DEFAULT))
