@@ -45,8 +45,9 @@ class HeadwaterError(Exception):
 
     Attributes:
         kind: the name of the class, such as `timed_out` for `TimedOutError`, or one of these more specific kinds:
-            `unknown_setting`, `misspelled_setting` (a known one is similar), `polled_too_late`, and `unusable_schema`
-            (`send_arrow` cannot derive or register a schema for the columns).
+            `unknown_setting`, `misspelled_setting` (a known one is similar), `polled_too_late`, `outcome_unknown`
+            (a repeated admin call may have met its own effect), and `unusable_schema` (`send_arrow` cannot derive or
+            register a schema for the columns).
         message: what went wrong.
         hint: what to do about it, or None.
         arguments: the arguments that the message or the hint mentions, each with the suggested value or None.

@@ -54,12 +54,13 @@ def ensure_topic(
     for ours in attempts:
         settings = {**ours, **(chosen or {})}
         try:
-            admin.create_topic(topic, partitions=partitions, replication_factor=replicas, topic_config=settings)
+            admin.create_topic(
+                topic, partitions=partitions, replication_factor=replicas, topic_config=settings, exist_ok=True
+            )
         except BrokerError as error:
             if error.code in REJECTED_SETTINGS and ours is not attempts[-1]:
                 continue
-            if error.code != "TOPIC_ALREADY_EXISTS":
-                raise
+            raise
         return
 
 
