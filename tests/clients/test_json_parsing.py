@@ -15,7 +15,7 @@ NUMBERS = [
     *("9007199254740993.0", "0.1" + "0" * 800 + "1", "1e" + "9" * 30, "1" + "0" * 400 + ".5", "9" * 4300, "9" * 4301),
     *(str(sign * 2**bits + step) for bits in (31, 63, 64, 127, 128) for step in (-1, 0, 1) for sign in (1, -1)),
 ]
-INVALID = ["01", "1.", ".5", "+1", "-", "1e", "1e+", "0x1", "1_0", "nan", "-NaN", "tru", "None", "'a'", "١"]
+INVALID = ["01", "1.", ".5", "+1", "-", "1e", "1e+", "0x1", "1_0", "nan", "-NaN", "tru", "None", "'a'", "\u0661"]
 PIECES = [
     *("a", "key", "ø", "日本", "😀", " ", "\x7f", "x" * 70, r"\"", r"\\", r"\/", r"\b\f\n\r\t", r"\u0000", r"\u00e9"),
     *(r"\ud83d\ude00", r"\uD83D\uDE00", r"\uffff"),
@@ -32,24 +32,20 @@ def document(rng, depth=0):
     def spaced(part):
         return rng.choice(["", "", " ", "\n\t\r"]) + part + rng.choice(["", "", " "])
 
-    match rng.randrange(8 if depth < 3 else 6):
-        case 0:
-            return text(rng)
-        case 1:
-            return rng.choice([*NUMBERS, *WORDS, *INVALID] if rng.random() < 0.2 else ["true", "false", "null"])
-        case 2:
-            return str(rng.randrange(-(10 ** rng.randrange(45)), 10 ** rng.randrange(45)))
-        case 3:
-            return json.dumps(struct.unpack("d", rng.randbytes(8))[0])
-        case 4:
-            return f"{rng.randrange(10 ** rng.randrange(25))}.{rng.randrange(10**25)}e{rng.randrange(-340, 300)}"
-        case 5:
-            return f"{rng.uniform(-1000, 1000):.{rng.randrange(1, 18)}f}"
-        case 6:
-            return "[" + ",".join(spaced(document(rng, depth + 1)) for _ in range(rng.randrange(5))) + "]"
-        case _:
-            members = (f"{spaced(text(rng))}:{spaced(document(rng, depth + 1))}" for _ in range(rng.randrange(7)))
-            return "{" + ",".join(members) + "}"
+    def items():
+        return [spaced(document(rng, depth + 1)) for _ in range(rng.randrange(6))]
+
+    kinds = [
+        lambda: text(rng),
+        lambda: rng.choice([*NUMBERS, *WORDS, *INVALID] if rng.random() < 0.2 else ["true", "false", "null"]),
+        lambda: str(rng.randrange(-(10 ** rng.randrange(45)), 10 ** rng.randrange(45))),
+        lambda: json.dumps(struct.unpack("d", rng.randbytes(8))[0]),
+        lambda: f"{rng.randrange(10 ** rng.randrange(25))}.{rng.randrange(10**25)}e{rng.randrange(-340, 300)}",
+        lambda: f"{rng.uniform(-1000, 1000):.{rng.randrange(1, 18)}f}",
+        lambda: "[" + ",".join(items()) + "]",
+        lambda: "{" + ",".join(f"{spaced(text(rng))}:{item}" for item in items()) + "}",
+    ]
+    return rng.choice(kinds if depth < 3 else kinds[:-2])()
 
 
 def check(value):

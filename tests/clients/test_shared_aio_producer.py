@@ -62,14 +62,18 @@ def test_cancelled_loops_end_and_have_sent_exactly_the_calls_that_returned(broke
 
 
 def test_a_cancellation_after_the_append_reaches_the_next_wait_unless_it_is_withdrawn(broker, headwater_topic):
+    steps = []
+
+    async def wait_twice(producer):
+        async with asyncio.timeout(0):
+            await run_after_effect(producer._native.poll(None))
+            steps.append("returned")
+            await asyncio.Event().wait()
+
     async def main():
         async with aio.Producer(broker) as producer:
-            steps = []
             with pytest.raises(TimeoutError):
-                async with asyncio.timeout(0):
-                    await run_after_effect(producer._native.poll(None))
-                    steps.append("returned")
-                    await asyncio.Event().wait()
+                await wait_twice(producer)
             async with asyncio.timeout(0):
                 await run_after_effect(producer._native.poll(None))
             await producer.partitions_for(headwater_topic)
