@@ -23,6 +23,7 @@ from headwater._process.user_warnings import warn
 from headwater._sources.changes import IS_DELETED, KEEP_BAD_ROWS, Changes, mark_bad_records
 from headwater._sources.names import (
     ACTION,
+    ALL_FIELDS,
     IS_TOMBSTONE,
     KEY_ERRORS,
     SOURCE_TIME,
@@ -90,6 +91,15 @@ class CurrentState(ProjectedSource):
     @property
     def optional_columns(self) -> Sequence[str]:
         return [name for name in self.history.optional_columns if name in self.record and name != self.record.value]
+
+    def prepare(self, columns: Sequence[str] | None = None, *, keeps_all: bool = False) -> None:
+        record = self.record
+        shown = self._columns if columns is None else columns
+        if shown is None:
+            shown = [ALL_FIELDS, *(name for name in record if name != record.value)]
+        needed = [record.key, record.partition, record.offset, record.timestamp, SOURCE_TIME, ACTION, TOMBSTONE]
+        # The history can be much larger than the state, so never keep all of it.
+        self.history.prepare([*needed, *shown])
 
     def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> CurrentState:
         part = copy.copy(self)
