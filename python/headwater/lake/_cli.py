@@ -10,6 +10,7 @@ from dataclasses import replace
 from json import dumps
 from typing import Any
 
+from headwater._display.status_line import terminal
 from headwater._process.commands import cluster_to_read, with_flags
 from headwater.errors import BrokerError, HeadwaterError
 from headwater.lake._exporter import Exporter
@@ -34,9 +35,8 @@ class _Notes(logging.Handler):
         if record.levelno > logging.INFO:
             self.warnings = [*self.warnings, text][-WARNINGS_MAX:]
             text = f"warning: {text}"
-        # Erases the line of progress.
-        erase = "\x1b[K" if sys.stderr.isatty() else ""
-        print(f"{erase}{text}", file=sys.stderr)
+        terminal.clear()
+        print(text, file=sys.stderr)
 
 
 class _CommitLines:

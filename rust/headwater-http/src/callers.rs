@@ -17,6 +17,7 @@ use headwater_client::{
 };
 use headwater_env::Env;
 use headwater_env::sync::Mutex;
+use headwater_env::time::Backoff;
 use headwater_record::{TopicPartition, Uuid};
 use headwater_registry::{Cache, Registry};
 use headwater_security::budget::{Logins, user_at};
@@ -40,9 +41,10 @@ const IDLE_MAX: Duration = Duration::from_secs(75);
 /// After this time, credentials are checked again. In Apache Kafka, connections survive a change of the password.
 const LOGIN_LASTS: Duration = Duration::from_secs(30);
 /// The pauses before an unknown topic is looked up again. Not all brokers learn of a new topic at the same time.
-const NEW_TOPIC_PAUSES_MS: [u64; 6] = [20, 80, 200, 700, 1000, 1000];
-/// How many of them apply to a topic that the same request has not created.
-const UNKNOWN_TOPIC_RETRIES: usize = 3;
+const TOPIC_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+/// How many of them apply to a topic that the same request may have created, and to any other one.
+const NEW_TOPIC_RETRIES: usize = 8;
+const UNKNOWN_TOPIC_RETRIES: usize = 4;
 
 /// What a caller has presented. Not `Debug`, because it is secret.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -353,16 +355,17 @@ impl Caller {
         name: &str,
         allow_auto_creation: bool,
     ) -> Result<TopicDescription> {
-        let retries = if allow_auto_creation { usize::MAX } else { UNKNOWN_TOPIC_RETRIES };
-        let mut pauses = NEW_TOPIC_PAUSES_MS.into_iter().take(retries);
+        let mut retries = if allow_auto_creation { NEW_TOPIC_RETRIES } else { UNKNOWN_TOPIC_RETRIES };
+        let mut backoff = TOPIC_BACKOFF;
         loop {
             let outcomes = self.admin.look_up_topics(&[name], allow_auto_creation).await?;
             let may_appear =
                 outcomes.values().any(|outcome| outcome.as_ref().is_err_and(ClientError::retriable));
-            match pauses.next() {
-                Some(pause) if may_appear => sleep(Duration::from_millis(pause)).await,
-                _ => return only(outcomes),
+            if !may_appear || retries == 0 {
+                return only(outcomes);
             }
+            retries -= 1;
+            backoff.sleep().await;
         }
     }
 }

@@ -19,8 +19,9 @@ use crate::request::decoded;
 use crate::{ANSWER_MEMORY_BYTES_MAX, MEDIA_TYPE, Request, parse_json_within};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// The pauses between attempts, for each round through all URLs.
-const PAUSES_MS: [u64; 3] = [0, 200, 1000];
+/// How often a call tries all URLs, and the pauses between these rounds.
+const ROUNDS: usize = 3;
+const ROUND_BACKOFF: Backoff = Backoff::new(Duration::from_millis(400), Duration::from_secs(1));
 /// How long a call waits for a source of tokens that is retried, and its pauses.
 const TOKEN_WAIT: Duration = Duration::from_secs(60);
 const TOKEN_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
@@ -113,9 +114,10 @@ impl Remote {
         // A repeated deletion of `latest` would delete another version. All other calls can be repeated safely.
         let is_repeatable =
             request.method != "DELETE" || request.path.last().is_none_or(|last| last != "latest");
-        let attempts = if is_repeatable { count * PAUSES_MS.len() } else { 1 };
-        let mut attempt = 0;
+        let attempts = if is_repeatable { count * ROUNDS } else { 1 };
+        let mut attempt = 0_usize;
         let mut outage = None;
+        let mut backoff = ROUND_BACKOFF;
         loop {
             let index = (first + attempt) % count;
             let outcome = send(&self.env, &self.servers[index], request, headers).await;
@@ -133,7 +135,9 @@ impl Remote {
                 self.preferred.store(index, Ordering::Relaxed);
                 return outage.map_or(outcome, Err);
             }
-            sleep(Duration::from_millis(PAUSES_MS[attempt / count])).await;
+            if attempt.is_multiple_of(count) {
+                backoff.sleep().await;
+            }
         }
     }
 }
