@@ -111,7 +111,6 @@ __all__ = [
     "manifest_text",
     "merge_records",
     "mirror_status",
-    "murmur2",
     "never_wait_for_own_records",
     "order_changes",
     "partition_bounds",
@@ -1891,9 +1890,6 @@ class RowDecoder:
         """The attributes of a `Row` after `record`, or the reason why the value is bad, or None if it is null."""
     def key(self, record: Record, warn: Callable[[str], None]) -> _DecodedRow | str | None:
         """The same for the key."""
-
-def murmur2(data: bytes) -> int:
-    """Returns the hash that chooses the partition of a key. Internal."""
 
 @final
 class TableColumns:

@@ -76,13 +76,13 @@ mod _headwater {
         volume_kind, write_file,
     };
     #[pymodule_export]
+    use super::producer::Producer;
+    #[pymodule_export]
     use super::producer::delivery::{Delivery, RecordMetadata};
     #[pymodule_export]
     use super::producer::exit_status::{exit_status, forget_losses, report_loss};
     #[pymodule_export]
     use super::producer::open_producers::{deliver_at_exit, deliver_on_sigterm};
-    #[pymodule_export]
-    use super::producer::{Producer, murmur2};
     #[pymodule_export]
     use super::provided::provide;
     #[pymodule_export]

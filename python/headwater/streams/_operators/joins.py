@@ -83,14 +83,18 @@ class StatefulJoin(_Join):
 
     def _require_memory(self, step: Step, lefts: pl.DataFrame, rights: pl.DataFrame) -> None:
         pair_bytes = (lefts.width + rights.width) * _CELL_BYTES
-        if len(lefts) * len(rights) * pair_bytes > step.state_bytes_max:
-            left_sizes = lefts.group_by(BUCKET).agg(pl.len(), pl.first(KEY))
-            sizes = left_sizes.join(rights.group_by(BUCKET).len(), on=BUCKET)
-            sizes = sizes.select(pl.col("len").cast(pl.Int64) * pl.col("len_right"), KEY)
-            if len(sizes):
-                most, key = sizes.top_k(1, by="len").row(0)
-                what = f"one batch of `{self.name}`, with {most:,} pairs of the key {key!r}"
-                step.require_memory(int(sizes["len"].sum()) * pair_bytes, what, self._REMEDY)
+        fewer, more = sorted((lefts, rights), key=len)
+        partners_max = step.state_bytes_max / max(len(more) * pair_bytes, 1)
+        # Counting the pairs takes as long as the join, so try two upper bounds first.
+        if len(fewer) <= partners_max or not (fewer[BUCKET].hash().unique_counts() > partners_max).any():
+            return
+        left_sizes = lefts.group_by(BUCKET).agg(pl.len(), pl.first(KEY))
+        sizes = left_sizes.join(rights.group_by(BUCKET).len(), on=BUCKET)
+        sizes = sizes.select(pl.col("len").cast(pl.Int64) * pl.col("len_right"), KEY)
+        if len(sizes):
+            most, key = sizes.top_k(1, by="len").row(0)
+            what = f"one batch of `{self.name}`, with {most:,} pairs of the key {key!r}"
+            step.require_memory(int(sizes["len"].sum()) * pair_bytes, what, self._REMEDY)
 
     def _right_key(self) -> list[pl.Expr]:
         """Returns the key of the right side with the names and types of the left one, for `state`."""
@@ -178,6 +182,9 @@ class WindowJoin(StatefulJoin):
     def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
         left_store, right_store = (step.stores[name] for name in self.stores)
         results = []
+        # The other rows expire in this step, so they need neither the store nor the changelog.
+        is_kept = pl.col(UNTIL) > step.watermark
+        expiring_rights = []
         rights = step.output.on_time(batches[1], self._grace_ms, self._late)
         if len(rights):
             rights = rights.drop_nulls(self.parents[1].key)
@@ -185,15 +192,20 @@ class WindowJoin(StatefulJoin):
             pairs = self._pairs(step, left_store.find(probes[BUCKET]), self._as_right(probes))
             matched = left_store.take(pairs.filter(_UNMATCHED))
             left_store.add(matched.with_columns(pl.lit(False).alias(_UNMATCHED)))
-            right_store.add(self._rights(rights))
+            rights = self._rights(rights)
+            right_store.add(rights.filter(is_kept))
+            expiring_rights.append(rights.filter(~is_kept))
             results.append(pairs)
         lefts = step.output.on_time(batches[0], self._grace_ms, self._late)
         if len(lefts):
             lefts = self._lefts(lefts)
             probes = self._probes(lefts, self.parents[0], self._before_ms)
-            pairs = self._pairs(step, probes, right_store.find(probes[BUCKET]).drop(ID, UNTIL, *self.key))
-            left_store.add(lefts.with_columns(pl.col(_UNMATCHED) & ~pl.col(ID).is_in(pairs[ID].implode())))
-            results.append(pairs)
+            partners = pl.concat([right_store.find(probes[BUCKET]), *expiring_rights])
+            pairs = self._pairs(step, probes, partners.drop(ID, UNTIL, *self.key))
+            if self._how == "left":
+                lefts = lefts.with_columns((~pl.col(ID).is_in(pairs[ID].implode())).alias(_UNMATCHED))
+            left_store.add(lefts.filter(is_kept))
+            results += [pairs, lefts.filter(~is_kept, _UNMATCHED)]
         right_store.expire(step.watermark)
         expired = left_store.expire(step.watermark)
         if len(expired):

@@ -15,7 +15,7 @@ from typing import Any
 
 import polars as pl
 
-from headwater._headwater import murmur2
+from headwater._headwater import key_partitions
 from headwater.errors import MisuseError
 
 # Starts the name of every internal column. A single `@` is common in JSON, as in `@id`.
@@ -215,7 +215,4 @@ def partitions_of(rows: pl.DataFrame, key: Sequence[str], count: int) -> pl.Seri
     dtype = rows.schema[key[0]]
     is_text = len(key) == 1 and (dtype.is_integer() or storable(dtype) == pl.String)
     encoded = record_key(rows.schema, key) if is_text else identity(rows.schema, key).cast(pl.Binary)
-    keys = rows.select(encoded.fill_null(b"")).to_series()
-    distinct = keys.unique()
-    chosen = [(murmur2(each) & 0x7FFF_FFFF) % count for each in distinct.to_list()]
-    return pl.Series(keys.replace_strict(distinct, pl.Series(chosen, dtype=pl.Int32)))
+    return pl.DataFrame(key_partitions(rows.select(encoded), count)).to_series()

@@ -807,9 +807,3 @@ impl<'a> RecordArguments<'a> {
         }
     }
 }
-
-/// Returns the hash that chooses the partition of a key.
-#[pyfunction]
-pub(crate) fn murmur2(data: &[u8]) -> u32 {
-    headwater_client::partitioner::murmur2(data)
-}
