@@ -188,6 +188,7 @@ class Broker:
             picks a free port. None opens no port, so only clients in this process can connect. By default, a free
             port of 127.0.0.1 opens when you first use or show the address, as with `bootstrap_servers` or `console`.
         config: settings by their Kafka names, such as `{"num.partitions": 3}`. `listeners` replaces `listen`.
+            New internal topics get one partition by default.
         secure: require TLS and a password at the address, and enforce ACLs. A certificate authority and the
             administrator `admin` are created in the folder `.headwater-security` of the data directory; see
             `client_settings`. Clients that get this object instead of the address may still do everything.
