@@ -260,7 +260,7 @@ def test_operators_use_neither_the_cluster_nor_the_wall_clock() -> None:
     others = {
         name for name in imported if name.startswith(("headwater", "time", "datetime")) and not name.startswith(pure)
     }
-    functions = ("murmur2", "key_columns", "unchanged_fields")
+    functions = ("key_partitions", "key_columns", "unchanged_fields")
     assert others == {f"headwater._headwater.{name}" for name in functions}
 
 
