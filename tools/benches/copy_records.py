@@ -56,7 +56,7 @@ def clocks(*servers: Headwater) -> tuple[float, float, float]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--records", type=int, default=5_000_000, help="the size of the topic (default 5 million)")
+    parser.add_argument("--records", type=int, default=3_000_000, help="the size of the topic (default 3 million)")
     parser.add_argument("--rounds", type=int, default=3, help="how often each is measured (default 3)")
     arguments = parser.parse_args()
     seconds: dict[str, list[list[float]]] = {KCAT: [], COPY: []}
