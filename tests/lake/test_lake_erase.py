@@ -6,6 +6,7 @@ import json
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import deltalake
 import headwater
@@ -196,6 +197,11 @@ def test_a_catalog_and_its_tags(directory: Lake, tmp_path: Path) -> None:
     with pytest.raises(MisuseError, match="the rows are erased, but the tags or branches audit"):
         lake.erase("raw.t", OF_ANN, catalog=catalog, purge=True)
     catalog.load_table("raw.t").manage_snapshots().remove_tag("audit").commit()
+    # The second purge completes one that was interrupted after it had removed the snapshots.
+    interruption = patch("headwater.lake._formats.iceberg.delete_unused_files", side_effect=MisuseError("stop"))
+    with interruption, pytest.raises(MisuseError, match="stop"):
+        lake.erase("raw.t", OF_ANN, catalog=catalog, purge=True)
+    assert len(catalog.load_table("raw.t").snapshots()) == 1
     lake.erase("raw.t", OF_ANN, catalog=catalog, purge=True)
     assert EMAIL.encode() not in stored_bytes(tmp_path / "files")
     assert catalog.load_table("raw.t").scan().to_arrow()["n"].to_pylist() == [1]

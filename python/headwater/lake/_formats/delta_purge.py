@@ -80,7 +80,10 @@ def _purged_files(history: DeltaLog, version: Version, remaining: Remaining) -> 
 
 def _purged(action: Action, version: Version, remaining: Remaining) -> Action | None:
     """Returns None if nothing stays. In a checkpoint, an action has all kinds, and a map is a list of pairs."""
-    kind, content = next(((kind, content) for kind, content in action.items() if content), ("", {}))
+    kind = next((kind for kind, content in action.items() if content), None)
+    if kind is None:
+        return action
+    content: Action = action[kind]
     if kind == "metaData" and dict(content.get("configuration") or {}) != version.properties:
         # The state of the export is a property, and changes with the columns.
         content = version.metadata
@@ -92,7 +95,7 @@ def _purged(action: Action, version: Version, remaining: Remaining) -> Action | 
             return None
         if content.get("stats_parsed") or _described_columns(content) - remaining.columns:
             content = {name: value for name, value in content.items() if name not in ("stats", "stats_parsed")}
-    return action | {kind: content} if kind else action
+    return action | {kind: content}
 
 
 def _described_columns(file: Action) -> set[str]:

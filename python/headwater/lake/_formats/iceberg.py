@@ -42,6 +42,7 @@ from headwater.lake._formats.iceberg_snapshots import (
     delete_unused_files,
     descends_from,
     history,
+    recent_snapshots,
 )
 from headwater.lake._formats.iceberg_updates import Updates, schema_removal, snapshot_removal, unchanged_head
 from headwater.lake._formats.shared_schema import SharedSchema, with_distinct_paths
@@ -248,9 +249,9 @@ class IcebergTable(SharedTable):
             )
         if earlier := [each.snapshot_id for each in before.snapshots if each.snapshot_id != before.current_snapshot_id]:
             self.commit(self.loaded, snapshot_removal(earlier) + schema_removal(before))
-            with self.errors("delete files of"):
-                delete_unused_files(self.loaded, before, lambda _: True)
         with self.errors("delete files of"):
+            # An interrupted purge has removed snapshots, but not all their files.
+            delete_unused_files(self.loaded, [*before.snapshots, *recent_snapshots(self.loaded)], lambda _: True)
             self._forget_metadata(self.loaded)
 
 

@@ -8,6 +8,7 @@ from contextlib import suppress
 from itertools import pairwise
 
 from pyiceberg import manifest
+from pyiceberg.serializers import FromInputFile
 from pyiceberg.table import Table as PyIcebergTable
 from pyiceberg.table.metadata import TableMetadata
 from pyiceberg.table.snapshots import Snapshot
@@ -52,28 +53,52 @@ def expired_snapshots(metadata: TableMetadata, default_seconds: int) -> list[int
     return [one.snapshot_id for one, later in pairs if later.timestamp_ms < limit and one.snapshot_id not in named]
 
 
-def delete_unused_files(table: PyIcebergTable, before: TableMetadata, may_delete: Callable[[str], bool]) -> None:
-    """Deletes the files that only those snapshots list which the last commit has removed. Asks about data files."""
+def recent_snapshots(table: PyIcebergTable) -> list[Snapshot]:
+    """Returns the snapshots that the earlier versions of the metadata list."""
+    found: dict[int, Snapshot] = {}
+    for each in table.metadata.metadata_log:
+        with suppress(FileNotFoundError):
+            metadata = FromInputFile.table_metadata(table.io.new_input(each.metadata_file))
+            found |= {snapshot.snapshot_id: snapshot for snapshot in metadata.snapshots}
+    return list(found.values())
 
-    def manifests(snapshots: list[Snapshot]) -> dict[str, manifest.ManifestFile]:
-        return {each.manifest_path: each for snapshot in snapshots for each in snapshot.manifests(table.io)}
 
-    def data_files(listing: Iterable[manifest.ManifestFile]) -> set[str]:
-        return {entry.data_file.file_path for each in listing for entry in each.fetch_manifest_entry(table.io)}
+def delete_unused_files(table: PyIcebergTable, earlier: Iterable[Snapshot], may_delete: Callable[[str], bool]) -> None:
+    """Deletes the files that only those `earlier` snapshots list which the table has lost. Asks about data files.
+
+    A file is deleted before the one that lists it, so another call completes an interrupted one.
+    """
+
+    def manifests(snapshot: Snapshot) -> dict[str, manifest.ManifestFile]:
+        return {each.manifest_path: each for each in snapshot.manifests(table.io)}
+
+    def data_files(listing: manifest.ManifestFile) -> set[str]:
+        return {entry.data_file.file_path for entry in listing.fetch_manifest_entry(table.io)}
 
     kept = {snapshot.snapshot_id: snapshot for snapshot in table.metadata.snapshots}
-    removed = [snapshot for snapshot in before.snapshots if snapshot.snapshot_id not in kept]
+    removed = {snapshot.manifest_list: snapshot for snapshot in earlier if snapshot.snapshot_id not in kept}
     if not removed:
         return
     # A snapshot inside the history of the newest one has only the files of its parent, and newer ones.
     newest, *between = history(table.metadata, table.current_snapshot())
     skipped = {each.snapshot_id for each in between[:-1]}
+    unused: dict[str, manifest.ManifestFile] = {}
+    for snapshot in removed.values():
+        with suppress(FileNotFoundError):
+            unused |= manifests(snapshot)
     # Another exporter may be deleting the same files.
     with suppress(FileNotFoundError):
-        used = manifests([newest, *(each for id, each in kept.items() if id not in skipped)])
-        unused = {path: each for path, each in manifests(removed).items() if path not in used}
-        files = data_files(unused.values()) - data_files(used.values()) if unused else set()
-        for path in [*filter(may_delete, files), *unused, *(snapshot.manifest_list for snapshot in removed)]:
+        used: dict[str, manifest.ManifestFile] = {}
+        for snapshot in [newest, *(each for id, each in kept.items() if id not in skipped)]:
+            used |= manifests(snapshot)
+        unused = {path: each for path, each in unused.items() if path not in used}
+        files: set[str] = set()
+        for listing in unused.values():
+            with suppress(FileNotFoundError):
+                files |= data_files(listing)
+        for listing in used.values() if files else ():
+            files -= data_files(listing)
+        for path in [*filter(may_delete, files), *unused, *removed]:
             with suppress(FileNotFoundError):
                 table.io.delete(path)
 

@@ -166,7 +166,7 @@ class IcebergTransaction(Transaction):
             if self._deletes_replaced and (expired := expired_snapshots(self._loaded.metadata, KEPT_SECONDS)):
                 self._table.commit(self._loaded, snapshot_removal(expired))
             with self._table.errors("delete files of"):
-                delete_unused_files(self._loaded, before, may_delete)
+                delete_unused_files(self._loaded, before.snapshots, may_delete)
         except StorageError as error:
             if not error.retriable:
                 hint = (
