@@ -75,8 +75,9 @@ def test_a_sink_that_has_caught_up_does_not_wait_for_more_records(pipeline, tmp_
     assert connect.Runner({pipeline.name: sink}, pipeline.target).catch_up()[pipeline.name].records == 1
 
 
-def test_a_source_catches_up_in_one_round(pipeline, monkeypatch):
-    rounds = []
+@pytest.fixture
+def starts_after_request(monkeypatch):
+    """Makes a pipeline begin its first round only when `catch_up` waits for it."""
     attempt = PipelineWorker.attempt
 
     def attempt_after_request(worker):
@@ -84,6 +85,10 @@ def test_a_source_catches_up_in_one_round(pipeline, monkeypatch):
         attempt(worker)
 
     monkeypatch.setattr(PipelineWorker, "attempt", attempt_after_request)
+
+
+def test_a_source_catches_up_in_one_round(pipeline, starts_after_request):
+    rounds = []
 
     class Empty(connect.Source):
         def read(self, context):
@@ -96,3 +101,11 @@ def test_a_source_catches_up_in_one_round(pipeline, monkeypatch):
     runner.catch_up()
     # The generator resumes once more after the request to stop.
     assert len(rounds) == 2
+
+
+def test_a_first_catch_up_reads_its_table_once(pipeline, tmp_path, monkeypatch, starts_after_request):
+    with closing(sqlite3.connect(tmp_path / "db")) as database:
+        database.executescript("create table t (id integer primary key); insert into t values (1), (2)")
+    monkeypatch.setattr("headwater.connect._sql.database.Sqlite.fingerprints", None)
+    source = SqlSource(url=f"sqlite:///{tmp_path}/db", table="t", increasing="id", topic=pipeline.name, interval=10_000)
+    assert connect.Runner({pipeline.name: source}, pipeline.target).catch_up()[pipeline.name].records == 2

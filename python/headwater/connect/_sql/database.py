@@ -28,13 +28,13 @@ from headwater._runtime.redaction import rewritten
 from headwater._runtime.waits import sleep, wait_while, waiting
 from headwater.connect import _rows
 from headwater.connect._connector import BATCH_BYTES_MAX, Connector
-from headwater.connect._json import document, dumps
+from headwater.connect._json import document, dumps, loads
 from headwater.connect._sql import fingerprint
 from headwater.connect._sql.binary import mark_binary
 from headwater.errors import ConfigError
 
 Row = dict[str, Any]
-Selected = Generator[tuple[str, list[Any], bytes], None, None]
+Selected = Generator[tuple[str, Row, list[Any], bytes], None, None]
 
 # Stands for a parameter in SQL. Unlike `?` and `%s`, it cannot occur in a name.
 MARK = "\0"
@@ -202,7 +202,7 @@ class Database(ABC):
 
     @abstractmethod
     def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> Selected:
-        """Yields each row as JSON, its values of `order` in a form that works as parameters, and its fingerprint.
+        """Yields each row as JSON, its key, its values of `order` as they work in parameters, and its fingerprint.
 
         `order` is the increasing column and the key. Close the generator soon.
         """
@@ -216,7 +216,7 @@ class Database(ABC):
     def first(self, table: str, order: Sequence[str], rest: str = "", *parameters: Any) -> list[Any]:
         """Returns the values of `order` in the first row; nothing if there is no row."""
         found: list[Any] = []
-        for _, values, _ in self.select(table, order, f"{rest} limit 1", *parameters):
+        for _, _, values, _ in self.select(table, order, f"{rest} limit 1", *parameters):
             found += values
         return found
 
@@ -330,7 +330,8 @@ class Sqlite(Database):
                 for name in flags:
                     if row.get(name) in (0, 1):
                         row[name] = bool(row[name])
-                yield mark_binary(dumps(row), binary), at, fingerprint.of_row(at, values)
+                key = {name: row[name] for name in order[1:]}
+                yield mark_binary(dumps(row), binary), key, at, fingerprint.of_row(at, values)
 
     def fingerprints(
         self, table: str, order: Sequence[str], test: str, rest: str, *parameters: Any
@@ -509,7 +510,9 @@ class Postgres(Database):
             as_json = f"(select row_to_json(r.*) from (select {fields}) r)"
         selected = f"{as_json}::text, {_fingerprint_sql(order)}, {texts}"
         with closing(self._selected(selected, table, rest, *parameters)) as rows:
-            yield from ((mark_binary(row[0], binary), row[2:], bytes.fromhex(row[1])) for row in rows)
+            for text, hashes, *at in rows:
+                row = loads(text) if order[1:] else {}
+                yield mark_binary(text, binary), {name: row[name] for name in order[1:]}, at, bytes.fromhex(hashes)
 
     def fingerprints(
         self, table: str, order: Sequence[str], test: str, rest: str, *parameters: Any

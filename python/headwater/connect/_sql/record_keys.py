@@ -7,7 +7,6 @@ the types of the key columns, and each record that has both shows whether they a
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from datetime import datetime
 from decimal import Decimal
 from typing import Any
@@ -59,10 +58,13 @@ class RecordKeys:
             return value
         kind = self._seen.get(column) or self._kinds.get(self._fold(column), "")
         if convert := _CONVERSIONS.get(kind):
-            with suppress(ArithmeticError, KeyError, ValueError):
+            try:
                 return convert(value)
-            if kind == "bool":
-                raise BadRecordError(f"the key column `{column}` expects true or false, got `{value:.50}`")
+            except (ArithmeticError, KeyError, ValueError):
+                if kind == "bool":
+                    raise BadRecordError(
+                        f"the key column `{column}` expects true or false, got `{value:.50}`"
+                    ) from None
         return value
 
     def compare(self, row: Row, columns: Sequence[str], parse_key: Callable[[Record], Row]) -> None:
@@ -76,17 +78,20 @@ class RecordKeys:
                     self._seen[name] = type(value).__name__
         if self._other_key or row.record.key is None:
             return
-        with suppress(BadRecordError):
-            key = parse_key(row.record)
-            given = ((name, key.fields.get(field_of(key, name, columns))) for name in columns)
-            if all(self._is_same(name, value, row.fields[name]) for name, value in given):
+        try:
+            if self._names_row(parse_key(row.record), row, columns):
                 return
+        except BadRecordError:
+            pass
         self._other_key = f"the key {row.record.key!r:.100} of {place(row.record)}"
 
-    def _is_same(self, column: str, given: Any, value: Any) -> bool:
-        given = self.converted(column, given)
-        value = self.converted(column, value)
-        return bool(given == value or str(given) == str(value))
+    def _names_row(self, key: Row, row: Row, columns: Sequence[str]) -> bool:
+        for name in columns:
+            given = self.converted(name, key.fields.get(field_of(key, name, columns)))
+            value = self.converted(name, row.fields[name])
+            if given != value and str(given) != str(value):
+                return False
+        return True
 
     def check_tombstone(self, columns: Sequence[str]) -> None:
         if self._other_key:

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Literal
 
+from headwater._runtime.waits import sleep
 from headwater.connect._connector import (
     BATCH_BYTES_MAX,
     BATCH_RECORDS_MAX,
@@ -25,7 +26,6 @@ from headwater.connect._connector import (
     PipelineError,
     Source,
 )
-from headwater.connect._json import loads
 from headwater.connect._sql.audit import Audit, digest, without_audit
 from headwater.connect._sql.binary import binary_headers
 from headwater.connect._sql.clock import Clock
@@ -33,6 +33,7 @@ from headwater.connect._sql.database import (
     MARK,
     Database,
     DatabaseConnector,
+    Row,
     Selected,
     await_transactions,
     marks,
@@ -127,6 +128,8 @@ class SqlSource(DatabaseConnector, Source):
                         database, order, position, ceiling, context=context, audit=audit
                     )
                 yield Batch(caught_up=True, lag=ahead)
+                # There is nothing to acknowledge, so a pipeline that stops needs no further audit.
+                sleep(0)
 
     def _on_loss(self, context: Context, problem: str) -> None:
         if self.on_data_loss == "fail":
@@ -178,7 +181,7 @@ class SqlSource(DatabaseConnector, Source):
                 parameters = parameters + last
             rest = f"{where} order by {quote(*order)} limit {BATCH_RECORDS_MAX + len(progress.sent)}"
             with closing(database.select(self.table, order, rest, *parameters)) as rows:
-                new, fingerprints, is_full = progress.take(rows)
+                new, keys, fingerprints, is_full = progress.take(rows)
             if not new:
                 if last and last is progress.last and left is None and ceiling != last[0]:
                     context.warn(
@@ -193,11 +196,8 @@ class SqlSource(DatabaseConnector, Source):
             left = max(0, left - len(new))
             position = position | progress.position()
             repeats_ties = False
-            messages = []
-            for text in new:
-                row = loads(text)
-                key = {name: row[name] for name in order[1:]}
-                messages.append(Message(self.topic, text, key, binary_headers(text)))
+            pairs = zip(new, keys, strict=True)
+            messages = [Message(self.topic, text, key, binary_headers(text)) for text, key in pairs]
             entries = {"rows": position}
             if self.audit:
                 entries |= audit.add(fingerprints, sum(map(len, new)))
@@ -216,14 +216,15 @@ class _Progress:
         # The rows that an earlier round has sent, and this one has not passed yet.
         self.sent = {*(position.get("ties") or ()), *position.get("sent", ())}
 
-    def take(self, rows: Selected) -> tuple[list[str], list[bytes], bool]:
-        """Returns a batch of the rows that were not sent before, their fingerprints, and whether it is full."""
+    def take(self, rows: Selected) -> tuple[list[str], list[Row], list[bytes], bool]:
+        """Returns a batch of the rows that were not sent before, their keys and fingerprints, and if it is full."""
         new: list[str] = []
+        keys = []
         fingerprints = []
         size = 0
         ties_from = 0
         is_full = False
-        for text, at, fingerprint in rows:
+        for text, key, at, fingerprint in rows:
             if at[:1] != self.last[:1]:
                 self._ties = []
                 self.sent = set()
@@ -235,6 +236,7 @@ class _Progress:
                     self._ties.append(known)
                 continue
             new.append(text)
+            keys.append(key)
             fingerprints.append(fingerprint)
             size += len(text)
             is_full = len(new) >= BATCH_RECORDS_MAX or size >= BATCH_BYTES_MAX
@@ -246,7 +248,7 @@ class _Progress:
             self._ties += map(digest, new[ties_from:])
         else:
             self._ties = None
-        return new, fingerprints, is_full
+        return new, keys, fingerprints, is_full
 
     def position(self) -> dict[str, Any]:
         ties = None if self._ties is None else list(self._ties)

@@ -23,6 +23,14 @@ _NAME_BYTES_MAX = 63
 _FEATURE_NOT_SUPPORTED = "0A000"
 # Whole numbers are `numeric` too, because JSON does not tell whether the next one has a fraction.
 _INFERRED = {type(None): None, bool: "boolean", str: "text", bytes: "bytea", dict: "jsonb", list: "jsonb"}
+# What `_type_of` can return for the most common values, apart from a declared type.
+_POSSIBLE_TYPES: dict[type, tuple[str, ...]] = {
+    type(None): (),
+    bool: ("boolean",),
+    int: ("bigint",),
+    float: ("bigint", "float8"),
+    str: ("text", "float8", "date", "timestamp", "timestamptz"),
+}
 _REASON_CHARS_MAX = 300
 _NUMBER = re.compile(r"\s*[+-]?((\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?|0[xXoObB]\w+|\d+_[\d_.]+)\s*", re.ASCII)
 # The digits of a time that follow its microseconds.
@@ -70,6 +78,17 @@ def _type_of(value: object, declared: str | None) -> str:
     if declared and isinstance(value, str | list | dict):
         return declared
     return _INFERRED.get(type(value)) or "numeric"
+
+
+def _holds_all(column: str, values: Iterable[object], declared: Iterable[str | None]) -> bool:
+    """Returns True if the Python types of the values already show that the column needs no change for them."""
+    found = set(map(type, values))
+    if not found <= _POSSIBLE_TYPES.keys():
+        return False
+    kinds = {kind for each in found for kind in _POSSIBLE_TYPES[each]}
+    if str in found:
+        kinds.update(filter(None, declared))
+    return all(wider_sql_type(column, kind) == column for kind in kinds)
 
 
 def _form_of(timestamp: re.Match[str]) -> str:
@@ -236,15 +255,18 @@ class Table:
         """
         misfits: dict[Key, dict[str, str]] = {}
         rows = {key: row for key, row in changes.items() if not (self._key and row.op == "d")}
+        # The rows of one schema share their types.
+        schemas = {id(row.types): row.types for row in rows.values()}.values()
+        fields = [row.fields for row in rows.values()]
         for name in self.created:
             if name in self._key:
                 continue
-            kinds = {
-                _type_of(value, row.types.get(name))
-                for row in rows.values()
-                if (value := row.fields.get(name)) is not None
-            }
             column = self.types[name].lower()
+            values = [each.get(name) for each in fields]
+            kinds = set()
+            if not _holds_all(column, values, (types.get(name) for types in schemas)):
+                pairs = zip(values, rows.values(), strict=True)
+                kinds = {_type_of(value, row.types.get(name)) for value, row in pairs if value is not None}
             unfit = set()
             for kind in sorted(kinds):
                 if wider := wider_sql_type(column, kind):
@@ -255,7 +277,6 @@ class Table:
             if column != self.types[name].lower() and isinstance(self._database, Postgres):
                 self._change_type(name, column)
             holds_numbers = self._database.holds_numbers(column)
-            values = [row.fields.get(name) for row in rows.values()]
             if not unfit and not (holds_numbers and self._database.has_too_large(values)):
                 continue
             for (key, row), value in zip(rows.items(), values, strict=True):
