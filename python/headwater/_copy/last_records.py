@@ -8,7 +8,7 @@ from __future__ import annotations
 from array import array
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
-from typing import Any
+from typing import Any, TypeGuard
 
 from headwater._clients.read_options import ReadOptions
 from headwater._headwater import Plan, TableRows
@@ -38,7 +38,7 @@ def with_counted_bounds(options: ReadOptions, asked: Plan, held: Ranges, read: R
     return replace(options, start=(start, since), end=(ends if end in (None, "latest") else end, until))
 
 
-def _is_count(limit: object) -> bool:
+def _is_count(limit: object) -> TypeGuard[int]:
     return isinstance(limit, int) and limit < 0
 
 
