@@ -318,8 +318,9 @@ class Table:
         for name, kind in self.types.items():
             if not self._database.holds_numbers(kind):
                 continue
-            for value in [value for row in rows if type(value := row.fields.get(name)) in suspects]:
-                self._check_number(name, value)
+            for row in rows:
+                if type(row.fields.get(name)) in suspects:
+                    self._check_number(name, row.fields[name])
 
     def check_time_forms(self, rows: Collection[Row], first_forms: dict[str, str]) -> None:
         """Warns if SQLite would sort the times of a column wrongly, as text. Adds new columns to `first_forms`."""
