@@ -4,29 +4,28 @@ pub(crate) mod delivery;
 pub(crate) mod exit_status;
 pub(crate) mod open_producers;
 mod queue;
+mod record;
 pub(crate) mod send_arrow;
 mod sequences;
 mod transaction;
 
-use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use headwater_arrow::send::SendColumns;
-use headwater_client::{ClientError, ProduceError, ProduceRecord, ProducerConfig, TopicHandle};
+use headwater_client::{ClientError, ProduceError, ProducerConfig, TopicHandle};
 use headwater_env::sync::Mutex;
 use headwater_error::Explain;
 use headwater_macros::from_stub;
-use headwater_record::RecordHeader;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyList, PyString, PyTuple};
 
 use crate::call::{Client, Outcome, Style, call, now};
 use crate::consumer::Consumer;
-use crate::convert::bytes_like::{OwnedHeaders, check_serialized, headers, key_bytes, value_bytes};
+use crate::convert::bytes_like::{check_serialized, headers};
 use crate::convert::client_settings::{ClientSettings, merged, warn};
 use crate::convert::cluster;
 use crate::convert::duration::Timeout;
@@ -38,6 +37,7 @@ use crate::errors::{ExceptionClass, IntoPyErr, not_appended};
 use crate::producer::delivery::{Delivery, Reports};
 use crate::producer::open_producers::warn_of_delivered;
 use crate::producer::queue::{Place, SendQueue};
+use crate::producer::record::RecordArguments;
 use crate::producer::sequences::{check_sequences, next_of};
 use crate::runtime::{OwnerProcess, env, runtime};
 use crate::tables::engine;
@@ -77,15 +77,6 @@ pub(crate) struct Producer {
 struct Topics {
     last: Option<(Py<PyString>, TopicHandle)>,
     known: HashMap<String, TopicHandle>,
-}
-
-/// One record's arguments after serialization.
-struct RecordArguments<'a> {
-    key: Option<Cow<'a, [u8]>>,
-    value: Option<Cow<'a, [u8]>>,
-    headers: OwnedHeaders,
-    partition: Option<i32>,
-    timestamp: Option<i64>,
 }
 
 /// How the program learns the result of a record.
@@ -760,50 +751,5 @@ fn release(
     reports.discard(py);
     if let Some(raised) = raised {
         raised.restore(py);
-    }
-}
-
-impl<'a> RecordArguments<'a> {
-    #[inline(always)]
-    fn new(
-        key: Option<&'a Bound<'_, PyAny>>,
-        value: Option<&'a Bound<'_, PyAny>>,
-        of: Option<&Bound<'_, PyAny>>,
-        partition: Option<i32>,
-        timestamp: Option<i64>,
-        limit: SizeLimit<'_>,
-    ) -> PyResult<Self> {
-        Ok(Self {
-            key: key.map(|key| key_bytes(key, limit)).transpose()?.flatten(),
-            value: value.map(|value| value_bytes(value, limit)).transpose()?.flatten(),
-            headers: headers(of, limit)?,
-            partition,
-            timestamp,
-        })
-    }
-
-    fn into_owned(self) -> RecordArguments<'static> {
-        let Self { key, value, headers, partition, timestamp } = self;
-        let key = key.map(|key| key.into_owned().into());
-        let value = value.map(|value| value.into_owned().into());
-        RecordArguments { key, value, headers, partition, timestamp }
-    }
-
-    fn borrow_headers(&self) -> Vec<RecordHeader<'_>> {
-        self.headers
-            .iter()
-            .map(|(key, value)| RecordHeader { key: key.as_bytes(), value: value.as_deref() })
-            .collect()
-    }
-
-    fn record<'b>(&'b self, headers: &'b [RecordHeader<'b>], token: Option<u64>) -> ProduceRecord<'b> {
-        ProduceRecord {
-            partition: self.partition,
-            timestamp: self.timestamp,
-            key: self.key.as_deref(),
-            value: self.value.as_deref(),
-            headers,
-            token,
-        }
     }
 }
