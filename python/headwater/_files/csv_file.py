@@ -308,7 +308,8 @@ def _connected(adapt: Callable[[str], None] | None = None, memory_bytes: int | N
     Without `parallel`, DuckDB keeps all that it has read, up to `memory_bytes`. It then drops the text of a plain file,
     and moves that of a compressed one to a temporary folder.
     """
-    duckdb, pyarrow = require("duckdb", "sql"), require("pyarrow", "sql")
+    duckdb = require("duckdb", "sql")
+    pyarrow = require("pyarrow", "sql")
     try:
         with ExitStack() as stack:
             if memory_bytes is None:
