@@ -136,7 +136,8 @@ def test_spark_keeps_leading_zeros(spark: SparkSession, new_lake: Callable[..., 
 
 def test_spark_restores_and_compacts_a_delta_table(spark: SparkSession, new_lake: Callable[..., Lake]) -> None:
     delta = new_lake("delta")
-    spark.sql(f"RESTORE delta.`{with_changes(delta)}` TO VERSION AS OF 1")
+    # The wider type takes two versions: one for the rewritten files, and one for the new row.
+    spark.sql(f"RESTORE delta.`{with_changes(delta)}` TO VERSION AS OF 2")
     spark.sql(f"OPTIMIZE delta.`{delta.to}`")
     assert delta.scan(end=date(2026, 3, 2))["n"].to_pylist() == [0, 2, 3]
     assert delta.export(merge=True).records == 1
