@@ -13,7 +13,6 @@ import pytest
 from headwater import connect, copies, lake
 from headwater._headwater import ReaderGroup
 from headwater.errors import CorruptRecordError, MisuseError
-from headwater.lake._formats.directory import ParquetDirectory
 from headwater.types import Acl
 from support.apache_kafka import Kafka
 from support.server import QUICK_GROUPS
@@ -140,12 +139,11 @@ def test_an_unfinished_overwrite_commits_nothing(
     send(broker, 1)
     export(broker, tmp_path, group="g")
     send(broker, 2)
-    change_newest = ParquetDirectory.change_newest
-    monkeypatch.setattr(ParquetDirectory, "change_newest", lambda *_: 1 / 0)
-    with pytest.raises(ZeroDivisionError):
-        export(broker, tmp_path, group="g", overwrite=True)
+    with monkeypatch.context() as patch:
+        patch.setattr("headwater.lake._formats.directory.change_newest", lambda *_: 1 / 0)
+        with pytest.raises(ZeroDivisionError):
+            export(broker, tmp_path, group="g", overwrite=True)
     assert committed(broker, "g")[0] == 1
-    monkeypatch.setattr(ParquetDirectory, "change_newest", change_newest)
     export(broker, tmp_path, group="g", overwrite=True)
     assert committed(broker, "g")[0] == 3
 
