@@ -30,7 +30,7 @@ class Remaining(NamedTuple):
     paths: Collection[str]
     # The names and the values of the columns of each partition, without nulls.
     partitions: Collection[frozenset[tuple[str, str]]]
-    # The columns whose statistics identify nobody. Most entries have no others, and so stay as they are.
+    # The statistics of these columns have no personal data. Most entries have no other statistics, and stay unchanged.
     columns: set[str]
 
 
