@@ -140,7 +140,7 @@ def test_an_unfinished_overwrite_commits_nothing(
     export(broker, tmp_path, group="g")
     send(broker, 2)
     with monkeypatch.context() as patch:
-        patch.setattr("headwater.lake._formats.directory.change_newest", lambda *_: 1 / 0)
+        patch.setattr("headwater.lake._formats.parquet.table.change_newest", lambda *_: 1 / 0)
         with pytest.raises(ZeroDivisionError):
             export(broker, tmp_path, group="g", overwrite=True)
     assert committed(broker, "g")[0] == 1

@@ -59,7 +59,7 @@ def own_files(foreign: ForeignFiles, table: Lake) -> list[Path]:
 @pytest.mark.long
 @pytest.mark.parametrize("partition_by", [None, "__timestamp"])
 def test_appends_new_columns_and_merges(table: Lake, monkeypatch: pytest.MonkeyPatch, partition_by: str | None) -> None:
-    monkeypatch.setattr("headwater.lake._formats.delta_log.CHECKPOINT_COMMITS", 2)
+    monkeypatch.setattr("headwater.lake._formats.delta.log.CHECKPOINT_COMMITS", 2)
     foreign = ForeignFiles()
     for amount in (1, 2, 0.5, 3):
         table.send([{"amount": amount}] * 2, days=[0, 1])
@@ -104,8 +104,8 @@ def test_retention(table: Lake, tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_the_current_state(table: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.lake._formats.delta.KEPT_SECONDS", 0)
-    monkeypatch.setattr("headwater.lake._formats.iceberg_transaction.KEPT_SECONDS", 0)
+    monkeypatch.setattr("headwater.lake._formats.delta.table.KEPT_SECONDS", 0)
+    monkeypatch.setattr("headwater.lake._formats.iceberg.transaction.KEPT_SECONDS", 0)
     foreign = ForeignFiles()
     for n in range(5):
         with headwater.Producer(table.target) as producer:
@@ -168,7 +168,7 @@ def test_a_file_that_is_saved_during_a_merge(directory: Lake, monkeypatch: pytes
     (folder,) = Path(directory.to).glob("*=*")
     for name in ("notes.txt", ".DS_Store"):
         (folder / name).write_text("first version")
-    monkeypatch.setattr("headwater.lake._formats.directory.exchange_paths", save_and_exchange)
+    monkeypatch.setattr("headwater.lake._formats.parquet.table.exchange_paths", save_and_exchange)
     assert lake.merge(directory.to) == 2
     others = {name: content for name, content in content_of(folder).items() if not name.startswith("part-")}
     assert others == {"new.txt": b"new", "notes.txt": b"second version", ".DS_Store": b"first version"}

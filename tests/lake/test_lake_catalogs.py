@@ -206,7 +206,7 @@ def test_without_the_right_to_change_columns(rest: IcebergOwner, gateway: Gatewa
 
 
 def test_without_the_right_to_expire(rest: IcebergOwner, gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.lake._formats.iceberg_transaction.KEPT_SECONDS", -60)
+    monkeypatch.setattr("headwater.lake._formats.iceberg.transaction.KEPT_SECONDS", -60)
 
     def change(n: int) -> None:
         with headwater.Producer(rest.lake.target) as producer:
@@ -288,7 +288,7 @@ def test_kills_at_each_change(rest: IcebergOwner, gateway: Gateway, is_forwarded
 
 
 def test_vended_credentials(rest: IcebergOwner, gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.lake._formats.iceberg_in_catalog.CREDENTIALS_SECONDS", 0)
+    monkeypatch.setattr("headwater.lake._formats.iceberg.in_catalog.CREDENTIALS_SECONDS", 0)
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     with Minio() as minio:
         url, user, password, region = minio.variables.values()

@@ -145,7 +145,7 @@ def test_readers_miss_no_row_without_an_atomic_exchange(
     directory.export(**options)
     send()
     seen = []
-    monkeypatch.setattr("headwater.lake._formats.directory.CAN_EXCHANGE_PATHS", False)
+    monkeypatch.setattr("headwater.lake._formats.parquet.table.CAN_EXCHANGE_PATHS", False)
     monkeypatch.setattr("headwater.lake._stores.disk.sync_path", lambda _: seen.append(visible_rows(directory, "n")))
     directory.export(**options)
     counts = [len(rows) for rows in seen if rows is not None]
@@ -169,7 +169,7 @@ def test_power_fails_at_each_step(local: Lake, tmp_path: Path) -> None:
     local.export()
     local.send([{"amount": 0.5}] * 2)
     with ExitStack() as descriptors, pytest.MonkeyPatch.context() as patch:
-        patch.setattr("headwater.lake._formats.delta_log.CHECKPOINT_COMMITS", 2)
+        patch.setattr("headwater.lake._formats.delta.log.CHECKPOINT_COMMITS", 2)
         disk = Disk(tmp_path, descriptors)
         disk.watch(patch)
         local.export(merge=True)
@@ -207,7 +207,7 @@ def test_a_power_failure_leaves_the_old_or_the_new_table(directory: Lake, tmp_pa
     old = None if case == "create" else directory.export(end=1).records
     with ExitStack() as descriptors, pytest.MonkeyPatch.context() as patch:
         if "without" in case:
-            patch.setattr("headwater.lake._formats.directory.CAN_EXCHANGE_PATHS", False)
+            patch.setattr("headwater.lake._formats.parquet.table.CAN_EXCHANGE_PATHS", False)
         disk = Disk(tmp_path, descriptors)
         disk.watch(patch)
         directory.export(overwrite=True, partition_by="__timestamp" if "days" in case else None)

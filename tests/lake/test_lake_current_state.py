@@ -18,7 +18,7 @@ import pytest
 from headwater import connect, lake
 from headwater.errors import CorruptRecordError, MisuseError
 from headwater.lake._formats.detection import store_at
-from headwater.lake._formats.directory import ParquetDirectory
+from headwater.lake._formats.parquet.table import ParquetDirectory
 from support.lakes import Lake
 from support.server import headwater as command
 
@@ -140,7 +140,7 @@ def test_replaced_files_are_deleted_later(
     new_lake: Callable[..., Lake], format: str, kept_seconds: int, count: int
 ) -> None:
     table = new_lake(format)
-    module = "iceberg_transaction" if format == "iceberg" else format
+    module = "iceberg.transaction" if format == "iceberg" else "delta.table"
     with patch(f"headwater.lake._formats.{module}.KEPT_SECONDS", kept_seconds):
         for step in range(5):
             send(table, (1, {"v": step}))

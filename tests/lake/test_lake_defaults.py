@@ -16,7 +16,7 @@ from headwater._runtime.topics import without_private_topics
 from headwater._sources.source import TopicSource
 from headwater.errors import CorruptRecordError, DataLossError, MisuseError, StorageError
 from headwater.lake._commits.merge import SIMILAR_FILES_MIN
-from headwater.lake._formats.directory import ParquetDirectory
+from headwater.lake._formats.parquet.table import ParquetDirectory
 from headwater.lake._records.feed import Feed
 from headwater.lake._workers.selection import Selection
 from support.lakes import Lake
@@ -239,7 +239,7 @@ def test_a_table_holds_with_one_group(directory: Lake, group: str | None) -> Non
 def test_an_iceberg_directory_keeps_its_recent_history(
     new_lake: Callable[..., Lake], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("headwater.lake._formats.iceberg_directory.SNAPSHOTS_MAX", 2)
+    monkeypatch.setattr("headwater.lake._formats.iceberg.in_directory.SNAPSHOTS_MAX", 2)
     table = new_lake("iceberg")
     table.send(4)
     table.export(commit_records=1, merge=True)
@@ -247,7 +247,7 @@ def test_an_iceberg_directory_keeps_its_recent_history(
     assert len(list(Path(table.to).rglob("*.parquet"))) == 5
 
     # Once they expire, the merged files go too.
-    monkeypatch.setattr("headwater.lake._formats.iceberg_directory.KEPT_SECONDS", -60)
+    monkeypatch.setattr("headwater.lake._formats.iceberg.in_directory.KEPT_SECONDS", -60)
     table.send(1)
     table.export()
     assert len(table.iceberg().snapshots()) == 2

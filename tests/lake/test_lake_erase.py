@@ -198,7 +198,7 @@ def test_a_catalog_and_its_tags(directory: Lake, tmp_path: Path) -> None:
         lake.erase("raw.t", OF_ANN, catalog=catalog, purge=True)
     catalog.load_table("raw.t").manage_snapshots().remove_tag("audit").commit()
     # The second purge completes one that was interrupted after it had removed the snapshots.
-    interruption = patch("headwater.lake._formats.iceberg.delete_unused_files", side_effect=MisuseError("stop"))
+    interruption = patch("headwater.lake._formats.iceberg.table.delete_unused_files", side_effect=MisuseError("stop"))
     with interruption, pytest.raises(MisuseError, match="stop"):
         lake.erase("raw.t", OF_ANN, catalog=catalog, purge=True)
     assert len(catalog.load_table("raw.t").snapshots()) == 1

@@ -40,7 +40,7 @@ def test_two_exporters_create_a_directory_with_different_folders(directory: Lake
 def test_an_exporter_that_is_older_than_all_iceberg_versions(
     new_lake: Callable[..., Lake], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("headwater.lake._formats.iceberg_directory.SNAPSHOTS_MAX", 2)
+    monkeypatch.setattr("headwater.lake._formats.iceberg.in_directory.SNAPSHOTS_MAX", 2)
     iceberg = new_lake("iceberg")
     iceberg.send(6)
     assert iceberg.export(commit_records=2, before_commit=lambda: iceberg.export(commit_records=1)).records == 0

@@ -292,7 +292,7 @@ def test_iceberg_deletion_whose_history_has_expired(iceberg: IcebergOwner) -> No
 
 @pytest.mark.long
 def test_the_current_state_keeps_tags_and_branches(iceberg: IcebergOwner, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.lake._formats.iceberg_transaction.KEPT_SECONDS", -60)
+    monkeypatch.setattr("headwater.lake._formats.iceberg.transaction.KEPT_SECONDS", -60)
     keys = "abcbb"
     for n, key in enumerate(keys):
         with headwater.Producer(iceberg.lake.target) as producer:

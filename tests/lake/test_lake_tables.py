@@ -353,7 +353,7 @@ def test_mistakes_change_nothing(directory: Lake, tmp_path: Path) -> None:
 def test_delta_offsets_survive_maintenance(
     new_lake: Callable[..., Lake], store: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("headwater.lake._formats.delta_log.CHECKPOINT_COMMITS", 2)
+    monkeypatch.setattr("headwater.lake._formats.delta.log.CHECKPOINT_COMMITS", 2)
     delta = new_lake("delta", store)
     delta.send([{"city": "Oslo"}] * 5)
     delta.export(commit_records=1)
@@ -371,8 +371,8 @@ def test_delta_offsets_survive_maintenance(
 
 
 def test_iceberg_keeps_a_bounded_history(new_lake: Callable[..., Lake], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.lake._formats.iceberg_directory.SNAPSHOTS_MAX", 3)
-    monkeypatch.setattr("headwater.lake._formats.iceberg_directory.KEPT_SECONDS", -60)
+    monkeypatch.setattr("headwater.lake._formats.iceberg.in_directory.SNAPSHOTS_MAX", 3)
+    monkeypatch.setattr("headwater.lake._formats.iceberg.in_directory.KEPT_SECONDS", -60)
     iceberg = new_lake("iceberg")
     iceberg.send(7)
     iceberg.export(commit_records=1)

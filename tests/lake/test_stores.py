@@ -118,7 +118,7 @@ def test_a_large_file(place: Place, tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_export_scan_and_merge(table: Lake, place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.lake._formats.delta_log.CHECKPOINT_COMMITS", 2)
+    monkeypatch.setattr("headwater.lake._formats.delta.log.CHECKPOINT_COMMITS", 2)
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         for values in ([{}, {}], [{"x": 1}], [{"x": 1.5}]):

@@ -1,7 +1,7 @@
-"""The table formats: a Parquet directory, Iceberg and Delta.
+"""The table formats. Each implements `Table`, has its name in `Format`, and is opened by `detection.py`.
 
-A format implements `Table`, has its name in `Format`, and is opened in `detection.py`. If its metadata has the columns,
-`SharedTable` and `SharedSchema` do much of the work.
-
-Begin with `directory.py`, `delta.py` or `iceberg.py`. The files with the same prefix are their parts.
+parquet/   a plain directory of Parquet files
+iceberg/   an Iceberg table, in its own directory or in a catalog
+delta/     a Delta table
+shared/    what Iceberg and Delta have in common, because other programs also write to them
 """

@@ -12,7 +12,7 @@ from headwater._headwater import is_bucket_url
 from headwater._process.extras import require
 from headwater._process.platforms import is_litter
 from headwater.errors import MisuseError
-from headwater.lake._formats.directory import ParquetDirectory
+from headwater.lake._formats.parquet.table import ParquetDirectory
 from headwater.lake._state.state import State
 from headwater.lake._stores.bucket import BucketStore
 from headwater.lake._stores.disk import make_directory
@@ -46,7 +46,7 @@ def open_table(
         table = _in_store(store_at(name, storage_options), format, storage_options)
     else:
         _require_iceberg()
-        from headwater.lake._formats.iceberg_in_catalog import IcebergInCatalog
+        from headwater.lake._formats.iceberg.in_catalog import IcebergInCatalog
 
         table = IcebergInCatalog(name, catalog, storage_options)
     table.refresh()
@@ -73,7 +73,7 @@ def open_lake(
     if format not in (None, "iceberg") or not name or "/" in name:
         raise MisuseError("with many topics, a catalog needs the format iceberg and the name of a namespace")
     _require_iceberg()
-    from headwater.lake._formats.iceberg_catalogs import open_catalog
+    from headwater.lake._formats.iceberg.catalogs import open_catalog
 
     return name, open_catalog(catalog, storage_options)
 
@@ -134,12 +134,12 @@ def _in_store(store: Store, format: Format | None, storage_options: StorageOptio
     match found or format:
         case "delta":
             require("pyarrow", "delta")
-            from headwater.lake._formats.delta import DeltaTable
+            from headwater.lake._formats.delta.table import DeltaTable
 
             return DeltaTable(store)
         case "iceberg":
             _require_iceberg()
-            from headwater.lake._formats.iceberg_directory import IcebergDirectory
+            from headwater.lake._formats.iceberg.in_directory import IcebergDirectory
 
             return IcebergDirectory(store, storage_options)
         case _:

@@ -62,7 +62,7 @@ class Lake:
         if self._catalog is None:
             return store_at(self.location, self._storage_options).names("")
         require("pyiceberg", "iceberg")
-        from headwater.lake._formats.iceberg_catalogs import open_catalog, table_names
+        from headwater.lake._formats.iceberg.catalogs import open_catalog, table_names
 
         return table_names(open_catalog(self._catalog, self._storage_options), self.location)
 

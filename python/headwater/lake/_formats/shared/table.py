@@ -7,11 +7,11 @@ from contextlib import suppress
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from headwater.lake._formats.nested_types import (
+from headwater.lake._formats.shared.nested_types import (
     as_struct,
     leaves,
 )
-from headwater.lake._formats.shared_schema import SharedSchema
+from headwater.lake._formats.shared.schema import SharedSchema
 from headwater.lake._messages import listed
 from headwater.lake._tables.arrow import table_schema
 from headwater.lake._tables.table import DataFile, Table

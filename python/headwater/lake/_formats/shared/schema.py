@@ -19,8 +19,8 @@ import pyarrow as pa
 
 from headwater._headwater import TableColumns
 from headwater.errors import MisuseError
-from headwater.lake._formats.layout import Layout
-from headwater.lake._formats.nested_types import (
+from headwater.lake._formats.shared.layout import Layout
+from headwater.lake._formats.shared.nested_types import (
     FieldPath,
     as_struct,
     children_of,
@@ -32,7 +32,7 @@ from headwater.lake._formats.nested_types import (
     with_children,
     with_stored_spelling,
 )
-from headwater.lake._formats.stored_partitioning import PartitionField, StoredPartitioning
+from headwater.lake._formats.shared.partitioning import PartitionField, StoredPartitioning
 from headwater.lake._state.state import Schema, State
 from headwater.lake._tables.arrow import table_schema
 from headwater.lake._tables.table import TableSchema

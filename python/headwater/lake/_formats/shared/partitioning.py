@@ -10,7 +10,7 @@ from typing import Any, Literal, NamedTuple, cast
 
 import pyarrow as pa
 
-from headwater.lake._formats.nested_types import (
+from headwater.lake._formats.shared.nested_types import (
     FieldPath,
 )
 from headwater.lake._state.partitioning import UNITS, Folder, FolderValue, Level, Unit

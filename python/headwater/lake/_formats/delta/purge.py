@@ -17,9 +17,9 @@ from urllib.parse import unquote
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from headwater.lake._formats.delta_actions import Action
-from headwater.lake._formats.delta_log import CHECKSUM_FILE, DOWNLOADS_MAX, LOG, DeltaLog
-from headwater.lake._formats.delta_version import Version
+from headwater.lake._formats.delta.actions import Action
+from headwater.lake._formats.delta.log import CHECKSUM_FILE, DOWNLOADS_MAX, LOG, DeltaLog
+from headwater.lake._formats.delta.version import Version
 
 _COMPACTED_FILE = re.compile(r"[0-9]{20}\.[0-9]{20}\.compacted\.json")
 

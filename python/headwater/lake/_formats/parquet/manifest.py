@@ -1,4 +1,4 @@
-"""The content of the manifest of a Parquet directory. `directory.py` explains how it is used."""
+"""The content of the manifest of a Parquet directory. `table.py` explains how it is used."""
 
 from __future__ import annotations
 

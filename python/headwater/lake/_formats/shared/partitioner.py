@@ -11,14 +11,14 @@ import pyarrow.compute as pc
 
 from headwater._headwater import TableRows
 from headwater.errors import MisuseError
-from headwater.lake._formats.nested_types import (
+from headwater.lake._formats.shared.nested_types import (
     FieldPath,
     child_values,
     children_of,
     has_required,
 )
-from headwater.lake._formats.shared_schema import SharedSchema
-from headwater.lake._formats.stored_partitioning import PartitionField, StoredPartitioning
+from headwater.lake._formats.shared.partitioning import PartitionField, StoredPartitioning
+from headwater.lake._formats.shared.schema import SharedSchema
 from headwater.lake._messages import warn
 from headwater.lake._state.partitioning import UNITS, FolderValue
 from headwater.lake._state.state import State

@@ -20,13 +20,13 @@ from pyiceberg.table.sorting import UNSORTED_SORT_ORDER
 
 from headwater.errors import MisuseError
 from headwater.lake._errors import ConflictError
-from headwater.lake._formats.iceberg import IcebergTable, local_path, new_table, open_file
-from headwater.lake._formats.iceberg_files import Buckets, TableFileIO
-from headwater.lake._formats.iceberg_snapshots import (
+from headwater.lake._formats.iceberg.files import Buckets, TableFileIO
+from headwater.lake._formats.iceberg.snapshots import (
     expired_snapshots,
 )
-from headwater.lake._formats.iceberg_transaction import IcebergTransaction
-from headwater.lake._formats.iceberg_updates import Updates, snapshot_removal
+from headwater.lake._formats.iceberg.table import IcebergTable, local_path, new_table, open_file
+from headwater.lake._formats.iceberg.transaction import IcebergTransaction
+from headwater.lake._formats.iceberg.updates import Updates, snapshot_removal
 from headwater.lake._formats.storage import StoreStorage
 from headwater.lake._state.state import State
 from headwater.lake._stores.bucket import BucketStore

@@ -29,14 +29,14 @@ from pyiceberg.utils.properties import property_as_bool
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.errors import HAS_DELETES, foreign_rows_error, gap_from_rows, unsupported_error
-from headwater.lake._formats.iceberg_catalogs import catalog_errors
-from headwater.lake._formats.iceberg_columns import (
+from headwater.lake._formats.iceberg.catalogs import catalog_errors
+from headwater.lake._formats.iceberg.columns import (
     column_errors,
     partition_fields,
     specs_without_source,
     without_ids,
 )
-from headwater.lake._formats.iceberg_snapshots import (
+from headwater.lake._formats.iceberg.snapshots import (
     POSITION_PROPERTY,
     count_rows,
     delete_unused_files,
@@ -44,9 +44,9 @@ from headwater.lake._formats.iceberg_snapshots import (
     history,
     recent_snapshots,
 )
-from headwater.lake._formats.iceberg_updates import Updates, schema_removal, snapshot_removal, unchanged_head
-from headwater.lake._formats.shared_schema import SharedSchema, with_distinct_paths
-from headwater.lake._formats.shared_table import SharedTable
+from headwater.lake._formats.iceberg.updates import Updates, schema_removal, snapshot_removal, unchanged_head
+from headwater.lake._formats.shared.schema import SharedSchema, with_distinct_paths
+from headwater.lake._formats.shared.table import SharedTable
 from headwater.lake._messages import listed
 from headwater.lake._state.document import Document
 from headwater.lake._state.state import Position, State

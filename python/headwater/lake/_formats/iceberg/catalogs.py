@@ -26,8 +26,8 @@ from headwater._runtime.redaction import Redactor, secrets_in
 from headwater._runtime.waits import waiting
 from headwater.errors import ConfigError, HeadwaterError, MisuseError, StorageError
 from headwater.lake._errors import ConflictError
-from headwater.lake._formats.iceberg_files import with_own_files
-from headwater.lake._formats.iceberg_glue import check_new_namespace, glue_command, is_glue
+from headwater.lake._formats.iceberg.files import with_own_files
+from headwater.lake._formats.iceberg.glue import check_new_namespace, glue_command, is_glue
 from headwater.lake._stores.store import SLOW_SECONDS, StorageOptions
 
 OUTAGES = (

@@ -1,4 +1,4 @@
-"""What one commit writes to an Iceberg or Delta table. `shared_schema.py` computes it."""
+"""What one commit writes to an Iceberg or Delta table. `schema.py` computes it."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from headwater.lake._formats.nested_types import (
+from headwater.lake._formats.shared.nested_types import (
     FieldPath,
 )
 

@@ -46,7 +46,7 @@ from headwater._process.platforms import CAN_EXCHANGE_PATHS
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.errors import unsupported_error
-from headwater.lake._formats.manifest import Manifest, manifest_from_text, manifest_to_text
+from headwater.lake._formats.parquet.manifest import Manifest, manifest_from_text, manifest_to_text
 from headwater.lake._formats.storage import StoreStorage
 from headwater.lake._messages import log
 from headwater.lake._state.partitioning import Folder, folder_name, free_folder_column

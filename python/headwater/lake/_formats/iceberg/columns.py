@@ -18,10 +18,10 @@ from pyiceberg.table.metadata import TableMetadata
 from pyiceberg.table.sorting import SortOrder
 
 from headwater.errors import MisuseError
-from headwater.lake._formats.iceberg_updates import Updates
-from headwater.lake._formats.layout import JsonType, Layout
-from headwater.lake._formats.nested_types import children_of, with_children
-from headwater.lake._formats.stored_partitioning import PartitionField
+from headwater.lake._formats.iceberg.updates import Updates
+from headwater.lake._formats.shared.layout import JsonType, Layout
+from headwater.lake._formats.shared.nested_types import children_of, with_children
+from headwater.lake._formats.shared.partitioning import PartitionField
 from headwater.lake._state.partitioning import UNITS
 
 FIELD_ID = b"PARQUET:field_id"

@@ -19,11 +19,11 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from headwater.errors import MisuseError
-from headwater.lake._formats.delta_actions import (
+from headwater.lake._formats.delta.actions import (
     Action,
     unpacked_record,
 )
-from headwater.lake._formats.delta_log import DeltaLog, commit_info
+from headwater.lake._formats.delta.log import DeltaLog, commit_info
 from headwater.lake._formats.errors import foreign_rows_error, gap_from_rows, unsupported_error
 from headwater.lake._state.state import State
 from headwater.lake._tables.table import (

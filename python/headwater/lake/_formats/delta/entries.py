@@ -14,17 +14,17 @@ from urllib.parse import quote
 import pyarrow as pa
 
 from headwater._headwater import __version__
-from headwater.lake._formats import delta_log
-from headwater.lake._formats.delta_actions import (
+from headwater.lake._formats.delta import log as delta_log
+from headwater.lake._formats.delta.actions import (
     STATISTICS_PROPERTY,
     Action,
     file_statistics,
     needed_protocol,
     packed_record,
 )
-from headwater.lake._formats.delta_log import deltalake
-from headwater.lake._formats.delta_version import ENGINE, PARQUET, ROWS_APPLICATION, Version, application
-from headwater.lake._formats.shared_schema import SharedSchema
+from headwater.lake._formats.delta.log import deltalake
+from headwater.lake._formats.delta.version import ENGINE, PARQUET, ROWS_APPLICATION, Version, application
+from headwater.lake._formats.shared.schema import SharedSchema
 from headwater.lake._state.partitioning import value_text
 from headwater.lake._state.state import State
 from headwater.lake._stores.file_names import new_data_path

@@ -21,23 +21,23 @@ from pyiceberg.table.snapshots import Operation
 from headwater._headwater import TableColumns
 from headwater.errors import StorageError
 from headwater.lake._formats.errors import unsupported_error
-from headwater.lake._formats.iceberg import IcebergTable
-from headwater.lake._formats.iceberg_columns import (
+from headwater.lake._formats.iceberg.columns import (
     column_changes,
     column_errors,
     partition_changes,
     partition_fields,
     with_ids,
 )
-from headwater.lake._formats.iceberg_manifests import SnapshotWriter, manifest_entry
-from headwater.lake._formats.iceberg_snapshots import (
+from headwater.lake._formats.iceberg.manifests import SnapshotWriter, manifest_entry
+from headwater.lake._formats.iceberg.snapshots import (
     POSITION_PROPERTY,
     count_rows,
     delete_unused_files,
     expired_snapshots,
 )
-from headwater.lake._formats.iceberg_updates import Updates, snapshot_removal
-from headwater.lake._formats.partitioner import SharedPartitioner
+from headwater.lake._formats.iceberg.table import IcebergTable
+from headwater.lake._formats.iceberg.updates import Updates, snapshot_removal
+from headwater.lake._formats.shared.partitioner import SharedPartitioner
 from headwater.lake._messages import warn
 from headwater.lake._state.document import to_text
 from headwater.lake._state.state import State

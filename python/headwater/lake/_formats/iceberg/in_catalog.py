@@ -20,11 +20,11 @@ from pyiceberg.utils.concurrent import ExecutorFactory
 
 from headwater.errors import MisuseError
 from headwater.lake._errors import ConflictError
-from headwater.lake._formats.iceberg import IcebergTable, local_path, new_table, open_file
-from headwater.lake._formats.iceberg_catalogs import create_table, open_catalog
-from headwater.lake._formats.iceberg_glue import for_commits
-from headwater.lake._formats.iceberg_transaction import FORMAT_VERSION_MAX, IcebergTransaction
-from headwater.lake._formats.iceberg_updates import Updates
+from headwater.lake._formats.iceberg.catalogs import create_table, open_catalog
+from headwater.lake._formats.iceberg.glue import for_commits
+from headwater.lake._formats.iceberg.table import IcebergTable, local_path, new_table, open_file
+from headwater.lake._formats.iceberg.transaction import FORMAT_VERSION_MAX, IcebergTransaction
+from headwater.lake._formats.iceberg.updates import Updates
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import StorageOptions
 from headwater.lake._tables.table import (

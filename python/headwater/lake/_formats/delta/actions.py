@@ -16,7 +16,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from headwater.errors import MisuseError
-from headwater.lake._formats.layout import JsonType
+from headwater.lake._formats.shared.layout import JsonType
 from headwater.lake._tables.arrow import bounds
 from headwater.lake._tables.table import NewFile
 

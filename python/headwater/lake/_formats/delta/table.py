@@ -19,20 +19,20 @@ import pyarrow as pa
 
 from headwater._headwater import TableColumns
 from headwater.errors import MisuseError
-from headwater.lake._formats.delta_actions import (
+from headwater.lake._formats.delta.actions import (
     Action,
     check_features,
 )
-from headwater.lake._formats.delta_entries import EntryBuilder, plain_value
-from headwater.lake._formats.delta_log import DeltaLog, commit_info, deltalake
-from headwater.lake._formats.delta_purge import Remaining, purge
-from headwater.lake._formats.delta_version import Version, VersionReader
+from headwater.lake._formats.delta.entries import EntryBuilder, plain_value
+from headwater.lake._formats.delta.log import DeltaLog, commit_info, deltalake
+from headwater.lake._formats.delta.purge import Remaining, purge
+from headwater.lake._formats.delta.version import Version, VersionReader
 from headwater.lake._formats.errors import HAS_DELETES, unsupported_error
-from headwater.lake._formats.partitioner import SharedPartitioner
-from headwater.lake._formats.shared_schema import SharedSchema
-from headwater.lake._formats.shared_table import SharedTable
+from headwater.lake._formats.shared.partitioner import SharedPartitioner
+from headwater.lake._formats.shared.partitioning import PartitionField
+from headwater.lake._formats.shared.schema import SharedSchema
+from headwater.lake._formats.shared.table import SharedTable
 from headwater.lake._formats.storage import StoreStorage
-from headwater.lake._formats.stored_partitioning import PartitionField
 from headwater.lake._state.partitioning import value_text
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import Store

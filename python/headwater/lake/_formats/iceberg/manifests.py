@@ -25,7 +25,7 @@ from pyiceberg.utils.concurrent import ExecutorFactory
 from pyiceberg.utils.properties import property_as_bool
 
 from headwater.lake._errors import ConflictError
-from headwater.lake._formats.iceberg_columns import (
+from headwater.lake._formats.iceberg.columns import (
     specs_without_source,
 )
 from headwater.lake._tables.arrow import bounds

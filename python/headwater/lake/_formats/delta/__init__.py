@@ -1,0 +1,1 @@
+"""A Delta table. Begin with `table.py`."""

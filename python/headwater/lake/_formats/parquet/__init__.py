@@ -1,0 +1,1 @@
+"""A plain directory of Parquet files. Begin with `table.py`."""
