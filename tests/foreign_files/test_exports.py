@@ -168,17 +168,17 @@ def test_a_file_that_is_saved_during_a_merge(directory: Lake, monkeypatch: pytes
     (folder,) = Path(directory.to).glob("*=*")
     for name in ("notes.txt", ".DS_Store"):
         (folder / name).write_text("first version")
-    monkeypatch.setattr("headwater.lake._formats.parquet.table.exchange_paths", save_and_exchange)
+    monkeypatch.setattr("headwater.lake._formats.parquet.publishing.exchange_paths", save_and_exchange)
     assert lake.merge(directory.to) == 2
     others = {name: content for name, content in content_of(folder).items() if not name.startswith("part-")}
     assert others == {"new.txt": b"new", "notes.txt": b"second version", ".DS_Store": b"first version"}
 
 
-@pytest.mark.parametrize("step", ["data_files.Commit._finish", "local.LocalStore.move_all"])
+@pytest.mark.parametrize("step", ["file_writer.FileWriter.close", "local.LocalStore.move_all"])
 def test_the_leftovers_of_a_killed_export(directory: Lake, step: str) -> None:
     code = f"""
 import os, sys, headwater
-from headwater.lake._tables import data_files
+from headwater.lake._tables import file_writer
 from headwater.lake._stores import local
 {step} = lambda *_: os._exit(9)
 headwater.export(*sys.argv[1:])

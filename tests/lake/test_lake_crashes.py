@@ -24,7 +24,7 @@ from headwater import lake
 from headwater.errors import StorageError
 from headwater.lake._stores.bucket import BucketStore
 from headwater.lake._stores.local import LocalStore
-from headwater.lake._tables.data_files import Commit
+from headwater.lake._tables.file_writer import FileWriter
 from support.lakes import FORMATS, Lake, today
 
 Image = frozenset[tuple[Path, bytes]]
@@ -62,19 +62,20 @@ class Disk:
         return image
 
     def watch(self, patch: pytest.MonkeyPatch) -> None:
-        finish = Commit._finish
+        finish = FileWriter.close
 
         def fsync(path: Path) -> None:
             self.crash()
             self.sync(path)
 
-        def finish_and_sync(commit: Commit, *arguments: Any) -> None:
-            finish(commit, *arguments)
+        def finish_and_sync(*arguments: Any) -> Any:
+            file = finish(*arguments)
             # Rust has synced it.
-            self.sync(commit.files[-1].local)
+            self.sync(file.local)
+            return file
 
         patch.setattr("headwater.lake._stores.disk.sync_path", fsync)
-        patch.setattr(Commit, "_finish", finish_and_sync)
+        patch.setattr(FileWriter, "close", finish_and_sync)
 
     def restore(self, image: Image) -> None:
         shutil.rmtree(self.root)
@@ -145,7 +146,7 @@ def test_readers_miss_no_row_without_an_atomic_exchange(
     directory.export(**options)
     send()
     seen = []
-    monkeypatch.setattr("headwater.lake._formats.parquet.table.CAN_EXCHANGE_PATHS", False)
+    monkeypatch.setattr("headwater.lake._formats.parquet.publishing.CAN_EXCHANGE_PATHS", False)
     monkeypatch.setattr("headwater.lake._stores.disk.sync_path", lambda _: seen.append(visible_rows(directory, "n")))
     directory.export(**options)
     counts = [len(rows) for rows in seen if rows is not None]
@@ -207,7 +208,7 @@ def test_a_power_failure_leaves_the_old_or_the_new_table(directory: Lake, tmp_pa
     old = None if case == "create" else directory.export(end=1).records
     with ExitStack() as descriptors, pytest.MonkeyPatch.context() as patch:
         if "without" in case:
-            patch.setattr("headwater.lake._formats.parquet.table.CAN_EXCHANGE_PATHS", False)
+            patch.setattr("headwater.lake._formats.parquet.publishing.CAN_EXCHANGE_PATHS", False)
         disk = Disk(tmp_path, descriptors)
         disk.watch(patch)
         directory.export(overwrite=True, partition_by="__timestamp" if "days" in case else None)

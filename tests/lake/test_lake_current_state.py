@@ -18,7 +18,6 @@ import pytest
 from headwater import connect, lake
 from headwater.errors import CorruptRecordError, MisuseError
 from headwater.lake._formats.detection import store_at
-from headwater.lake._formats.parquet.table import ParquetDirectory
 from support.lakes import Lake
 from support.server import headwater as command
 
@@ -127,7 +126,8 @@ def test_the_next_run_completes_a_commit_that_only_deletes(directory: Lake) -> N
         send(directory, (key, {"v": 1}))
         directory.export(current_state=True)
     send(directory, (1, None))
-    with patch.object(ParquetDirectory, "_publish", side_effect=RuntimeError), pytest.raises(RuntimeError):
+    killed = patch("headwater.lake._formats.parquet.publishing._replace_files", side_effect=RuntimeError)
+    with killed, pytest.raises(RuntimeError):
         directory.export()
     directory.export()
     assert directory.column() == [2]

@@ -13,7 +13,7 @@ import headwater
 import pytest
 from headwater import lake
 from headwater.errors import MisuseError
-from headwater.lake._tables.data_files import Commit
+from headwater.lake._tables.commit import Commit
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import Lake, stored_bytes
 from support.server import headwater as command

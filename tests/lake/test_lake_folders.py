@@ -17,7 +17,7 @@ import pyarrow.parquet as pq
 import pytest
 from headwater import lake
 from headwater.errors import MisuseError
-from headwater.lake._tables import data_files, folders
+from headwater.lake._tables import commit, file_writer, folders
 from support.lakes import AWKWARD_TEXTS, Lake
 
 NULL = "__HIVE_DEFAULT_PARTITION__"
@@ -167,7 +167,7 @@ def test_values_that_cannot_have_their_own_folder(local: Lake, first: str, secon
 
 
 def test_too_many_values_create_no_file(local: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(data_files, "TableFile", None)
+    monkeypatch.setattr(file_writer, "TableFile", None)
     local.send({"id": id} for id in range(folders.VALUES_MAX + 1))
     with pytest.raises(MisuseError, match="`id`: it has more than 1,000 values"):
         local.export(partition_by="id")
@@ -184,9 +184,9 @@ def test_the_values_of_earlier_commits_count(local: Lake, monkeypatch: pytest.Mo
 
 
 def test_too_many_folders_create_no_file(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(data_files, "NEW_FILES_MAX", 3)
+    monkeypatch.setattr(commit, "NEW_FILES_MAX", 3)
     directory.send([{"code": 1}] * 4, days=range(4))
-    with patch.object(data_files, "TableFile", None), pytest.raises(MisuseError, match="more than 3 new files"):
+    with patch.object(file_writer, "TableFile", None), pytest.raises(MisuseError, match="more than 3 new files"):
         directory.export(partition_by="__timestamp")
     directory.export(partition_by="__timestamp", commit_records=2)
     # Files that replace others do not count.
@@ -195,8 +195,8 @@ def test_too_many_folders_create_no_file(directory: Lake, monkeypatch: pytest.Mo
 
 
 def test_unfinished_files_are_limited_by_their_row_groups(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(data_files, "SORT_BYTES_MAX", 1)
-    monkeypatch.setattr(data_files, "UNFINISHED_CHUNKS_MAX", 30)
+    monkeypatch.setattr(file_writer, "SORT_BYTES_MAX", 1)
+    monkeypatch.setattr(file_writer, "UNFINISHED_CHUNKS_MAX", 30)
     directory.send({"id": n % 3} for n in range(60))
     directory.export(partition_by="id", batch_size=3)
     footers = list(map(pq.read_metadata, data_files_of(directory)))

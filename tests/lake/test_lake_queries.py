@@ -25,7 +25,7 @@ from headwater.lake._commits.merge import merge_files
 from headwater.lake._formats.detection import open_existing
 from headwater.lake._formats.locations import table_of_topic
 from headwater.lake._readers import pinned_files
-from headwater.lake._tables.data_files import Encoding
+from headwater.lake._tables.file_writer import Encoding
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import AWKWARD_TEXTS, DAY_MS, MARCH_1_MS, Lake
 

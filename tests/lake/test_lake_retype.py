@@ -21,7 +21,7 @@ import pytest
 import requests
 from headwater import lake
 from headwater.errors import DataLossError, MisuseError
-from headwater.lake._tables.data_files import Commit
+from headwater.lake._tables.commit import Commit
 from support.lakes import Lake
 
 pytestmark = [

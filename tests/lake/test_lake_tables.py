@@ -281,10 +281,10 @@ def test_the_day_of_a_field(local: Lake) -> None:
             assert pa.array(frame["paid_at_day"]).to_pylist() == days
 
 
-@pytest.mark.parametrize("limit", ["UNFINISHED_FILES_MAX", "FILE_BYTES_MAX"])
+@pytest.mark.parametrize("limit", ["file_writer.UNFINISHED_FILES_MAX", "commit.FILE_BYTES_MAX"])
 def test_limits_start_new_files(directory: Lake, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
-    monkeypatch.setattr("headwater.lake._tables.data_files.SORT_BYTES_MAX", 1)
-    monkeypatch.setattr(f"headwater.lake._tables.data_files.{limit}", 2)
+    monkeypatch.setattr("headwater.lake._tables.file_writer.SORT_BYTES_MAX", 1)
+    monkeypatch.setattr(f"headwater.lake._tables.{limit}", 2)
     directory.send(30, days=range(5))
     assert directory.export(partition_by="__timestamp").files > 5
     directory.check_complete()

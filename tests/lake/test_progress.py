@@ -67,7 +67,7 @@ def test_a_callable_is_called_at_most_ten_times_a_second(broker: headwater.Broke
 def stalled(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keeps an export from finishing its file."""
     monkeypatch.setattr(
-        "headwater.lake._tables.data_files.Commit._finish", lambda *_: wait_while(lambda: True, "the test")
+        "headwater.lake._tables.file_writer.FileWriter.close", lambda *_: wait_while(lambda: True, "the test")
     )
 
 

@@ -24,7 +24,7 @@ import pyarrow as pa
 import pyarrow.dataset as ds
 import pyarrow.parquet as pq
 from headwater import lake
-from headwater.lake._tables.data_files import Commit
+from headwater.lake._tables.commit import Commit
 from pyarrow.fs import S3FileSystem
 from pyiceberg.table import StaticTable
 

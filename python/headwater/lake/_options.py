@@ -21,7 +21,7 @@ from headwater.errors import MisuseError
 from headwater.lake._formats.detection import Location
 from headwater.lake._rules.options import Rule, parse_rules
 from headwater.lake._state.partitioning import Partitioning, parse_partition_by
-from headwater.lake._tables.data_files import Encoding
+from headwater.lake._tables.file_writer import Encoding
 from headwater.lake._tables.table import Format
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])

@@ -22,9 +22,10 @@ from headwater._sources.names import ACTION, IS_TOMBSTONE, SOURCE_TIME, VALUE_ER
 from headwater._sources.order import Order
 from headwater.lake._errors import TooManyChangesError
 from headwater.lake._state.state import Current, State
-from headwater.lake._tables.data_files import Commit
+from headwater.lake._tables.commit import Commit
+from headwater.lake._tables.files import DataFile
 from headwater.lake._tables.stored_rows import Readers
-from headwater.lake._tables.table import DataFile, Table
+from headwater.lake._tables.table import Table
 
 CHANGES_BYTES_MAX = 96 << 20
 # Stored rows are compared in groups of at least this many, because each comparison hashes all changed keys again.

@@ -26,9 +26,11 @@ from headwater.lake._records.columns import without_fields
 from headwater.lake._state.rules import address_fields
 from headwater.lake._state.state import Flaw, State
 from headwater.lake._stores.store import storage_errors
-from headwater.lake._tables.data_files import Commit, Encoding, committing
+from headwater.lake._tables.commit import Commit, committing
+from headwater.lake._tables.file_writer import Encoding
+from headwater.lake._tables.files import DataFile
 from headwater.lake._tables.stored_rows import Readers
-from headwater.lake._tables.table import DataFile, Table, change_newest, until_no_conflict
+from headwater.lake._tables.table import Table, change_newest, until_no_conflict
 
 if TYPE_CHECKING:
     from headwater.lake._commits.matching import Matcher

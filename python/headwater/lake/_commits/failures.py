@@ -25,4 +25,4 @@ def note_failure(table: Table, topic: str, error: HeadwaterError | None) -> None
         earlier = table.failure()
         is_own = table.state is None or table.state.topic == topic
         if is_own and message != (earlier.message if earlier else None):
-            table.set_error_text(Failure(topic, message, time.time_ns() // 1_000_000).to_text() if message else None)
+            table.set_failure(Failure(topic, message, time.time_ns() // 1_000_000) if message else None)

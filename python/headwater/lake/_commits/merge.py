@@ -16,9 +16,10 @@ from headwater.lake._commits.retention import prune
 from headwater.lake._errors import ConflictError, MissingFileError
 from headwater.lake._formats.detection import Location, open_existing
 from headwater.lake._messages import log
-from headwater.lake._state.partitioning import Folder
-from headwater.lake._tables.data_files import FILE_BYTES_MAX, SMALL_BYTES_MAX, Encoding, committing
-from headwater.lake._tables.table import DataFile, Partition, Table, change_newest, replaced_files
+from headwater.lake._tables.commit import FILE_BYTES_MAX, SMALL_BYTES_MAX, committing
+from headwater.lake._tables.file_writer import Encoding
+from headwater.lake._tables.files import DataFile, Place, replaced_files
+from headwater.lake._tables.table import Table, change_newest
 
 # While following, a merge needs this many files, with `GROWTH_MIN` times the rows of the largest. Merging each new file
 # into the large one would rewrite the same rows at every commit.
@@ -85,13 +86,13 @@ def _merge_once(table: Table, encoding: Encoding, *, only_similar: bool) -> int:
 
 def _groups(table: Table, only_similar: bool) -> Iterator[list[DataFile]]:
     """Yields the groups of files that each become one file."""
-    places: dict[tuple[Folder, Partition], list[DataFile]] = defaultdict(list)
+    places: dict[Place, list[DataFile]] = defaultdict(list)
     files = table.entries()
     if table.lists_files:
         # These tables can merge any files. With the largest first, files of similar size become neighbors.
         files = sorted(files, key=lambda file: -file.rows)
     for file in files:
-        places[file.folder, file.partition].append(file)
+        places[file.place].append(file)
     files_min = SIMILAR_FILES_MIN if only_similar else 2
     for of_place in places.values():
         for small in _small_neighbors(of_place):

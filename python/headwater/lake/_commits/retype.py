@@ -24,10 +24,12 @@ from headwater.lake._records.type_changes import becoming_text, changed_types
 from headwater.lake._state.rules import covers
 from headwater.lake._state.state import Flaw, State
 from headwater.lake._stores.store import SLOW_SECONDS
-from headwater.lake._tables.data_files import Encoding, committing
+from headwater.lake._tables.commit import committing
+from headwater.lake._tables.file_writer import Encoding
+from headwater.lake._tables.files import DataFile
 from headwater.lake._tables.folders import check_levels
 from headwater.lake._tables.stored_rows import Readers, count_bad_rows
-from headwater.lake._tables.table import DataFile, Table
+from headwater.lake._tables.table import Table
 
 
 def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encoding: Encoding) -> None:

@@ -22,9 +22,10 @@ from headwater.lake._records.recognition import warn_if_decodable
 from headwater.lake._state.dead_letters import Span, covering
 from headwater.lake._state.rules import covers, field_paths
 from headwater.lake._state.state import State
-from headwater.lake._tables.data_files import Commit, committing
+from headwater.lake._tables.commit import Commit, committing
+from headwater.lake._tables.files import DataFile
 from headwater.lake._tables.folders import check_levels
-from headwater.lake._tables.table import DataFile, Table
+from headwater.lake._tables.table import Table
 
 
 class Writer:
@@ -174,7 +175,7 @@ def _dropped_fields(before: State, after: State) -> list[str]:
 
 def _outdated_files(table: Table, before: State, after: State, changed: list[str]) -> list[DataFile]:
     """Returns the files that a commit of `after` must write again."""
-    has_other_types = table.schema.retyped(after) if table.has_schema else changed
+    has_other_types = table.schema.retyped(after) if table.lists_files else changed
     has_new_values = Migration(before.schema.inference, after.schema.inference).affects(after.fields)
     has_dropped_fields = before.reading.has_had_rows and _dropped_fields(before, after)
     return table.files() if has_other_types or has_new_values or has_dropped_fields else []

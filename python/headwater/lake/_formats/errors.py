@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from headwater.errors import MisuseError
-from headwater.lake._tables.table import STATE_PROPERTY
+from headwater.lake._formats.shared import STATE_PROPERTY
+from headwater.lake._tables.files import Obstacle
 
-HAS_DELETES = "another program has marked some of its rows as deleted"
+HAS_DELETES = Obstacle("another program has marked some of its rows as deleted", prevents_reading=True)
 
 
 def unsupported_error(table_name: str, reason: str) -> MisuseError:

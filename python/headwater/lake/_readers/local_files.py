@@ -17,7 +17,7 @@ class LocalFile(NamedTuple):
     path: Path
     size: int
     rows: int
-    # As in `PartitionValues`. The file may lack these columns.
+    # As in `Constants`. The file may lack these columns.
     partition_values: dict[str, bool | int | str]
 
     def current_size(self) -> int | None:
@@ -80,7 +80,7 @@ def local_files(rows: Snapshot, columns: TableColumns) -> list[LocalFile] | None
         path = table.storage.local_path(file)
         if path is None:
             return None
-        local = LocalFile(path, file.size, file.rows, table.partition_values(file, rows.stored).values)
+        local = LocalFile(path, file.size, file.rows, table.constants(file, rows.stored).values)
         if local.current_size() != file.size:
             return None
         found.append(local)

@@ -22,8 +22,8 @@ from headwater.lake._readers.snapshot import TableAddress
 from headwater.lake._records.feed import overlap
 from headwater.lake._state.partitioning import Folder
 from headwater.lake._state.state import Flaw, State, only
+from headwater.lake._tables.files import DataFile
 from headwater.lake._tables.stored_rows import read
-from headwater.lake._tables.table import DataFile
 
 
 class _Part(NamedTuple):

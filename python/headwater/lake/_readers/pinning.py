@@ -35,8 +35,9 @@ from headwater.lake._records.plans import Plans, ends_of
 from headwater.lake._state.dead_letters import Span
 from headwater.lake._state.rules import Rules
 from headwater.lake._state.state import Flaw, Position, State
+from headwater.lake._tables.files import DataFile
 from headwater.lake._tables.stored_rows import report_missing
-from headwater.lake._tables.table import CONFLICTS_MAX, DataFile
+from headwater.lake._tables.table import CONFLICTS_MAX
 
 
 @dataclass(frozen=True, kw_only=True, repr=False)

@@ -13,7 +13,8 @@ from headwater._sources.names import RecordColumns
 from headwater._sources.pushdown import Where, intersect
 from headwater.lake._records.feed import overlap
 from headwater.lake._state.state import State
-from headwater.lake._tables.table import EPOCH, DataFile
+from headwater.lake._tables.files import DataFile
+from headwater.lake._tables.table import EPOCH
 
 LONG_MAX = 2**63 - 1
 DAY_MICROSECONDS = 86_400_000_000

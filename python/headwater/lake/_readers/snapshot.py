@@ -19,7 +19,8 @@ from headwater.lake._readers.selection import Selection
 from headwater.lake._state.rules import covers
 from headwater.lake._state.state import State, only
 from headwater.lake._stores.store import StorageOptions
-from headwater.lake._tables.table import DataFile, Table
+from headwater.lake._tables.files import DataFile
+from headwater.lake._tables.table import Table
 
 
 @dataclass(repr=False)

@@ -18,7 +18,7 @@ from headwater.errors import MisuseError
 from headwater.lake._records.type_changes import changed_types, types_by_name
 from headwater.lake._state.rules import Rules, field_names
 from headwater.lake._state.state import State
-from headwater.lake._tables.table import TableSchema
+from headwater.lake._tables.schema import TableSchema
 
 ERROR_COLUMNS = VALUE_ERRORS + KEY_ERRORS
 

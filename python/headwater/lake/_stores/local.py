@@ -90,7 +90,7 @@ class LocalStore(Store):
                 return name, content
         return None
 
-    def recover(self) -> None:
+    def recover(self, folder: str) -> None:
         if self._redo.exists():
             with self.locked(OWN_FOLDER):
                 if unfinished := self.unfinished_write():
@@ -208,7 +208,7 @@ class LocalStore(Store):
         with locked_directory(self.scratch):
             self._holds_lock = True
             try:
-                self.recover()
+                self.recover(folder)
                 # The last holder may have been killed between a rename and its sync.
                 sync(self.scratch)
                 with suppress(FileNotFoundError):

@@ -86,8 +86,8 @@ class Store(ABC):
         """Excludes other writers, where the store has locks. Needed to replace a file of `folder` with `write_if`."""
         return nullcontext()
 
-    def recover(self) -> None:
-        """Completes a write whose process was killed. In a bucket, an object is never half written."""
+    def recover(self, folder: str) -> None:
+        """Completes a write to a folder, whose process was killed. In a bucket, an object is never half written."""
         return
 
     def read(self, path: str) -> bytes | None:
@@ -101,16 +101,6 @@ class Store(ABC):
             sleep(0)
             self.delete(path)
             self.delete_if_empty(dirname(path))
-
-    def error(self) -> str | None:
-        content = self.read(ERROR_FILE)
-        return content.decode() if content else None
-
-    def set_error(self, text: str | None) -> None:
-        if text:
-            self.write(ERROR_FILE, text.encode())
-        else:
-            self.delete(ERROR_FILE)
 
     def format(self) -> str | None:
         content = self.read(FORMAT_FILE)

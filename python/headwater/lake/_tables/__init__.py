@@ -1,1 +1,10 @@
-"""What the tables of all formats share: their interface, their columns and their data files."""
+"""What the rest of `lake` knows about a table, whatever its format.
+
+table         the interface that each format implements
+schema        what a version of a table says about its columns
+files         its data files, and their storage
+commit        collects the files of one commit, and commits them
+file_writer   divides rows into those files
+stored_rows   reads the rows of a file
+folders       the rules for `partition_by` and its values
+"""

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
+from datetime import datetime, time
 from unicodedata import normalize
 
 from headwater.errors import MisuseError
@@ -20,6 +21,7 @@ from headwater.lake._state.partitioning import (
 )
 from headwater.lake._state.reading import Unchosen
 from headwater.lake._state.state import State
+from headwater.lake._tables.table import EPOCH, Table
 
 # The most values of one column in a table. Each commit writes a file for each of them. Periods are not counted.
 VALUES_MAX = 1000
@@ -102,6 +104,17 @@ def check_empty_text(state: State, column: str) -> None:
     warn(problem, hint="a scan with `lake` and an Iceberg table keep the difference", arguments={"lake": None})
 
 
+def example_folder(state: State) -> Folder:
+    """Returns a folder for a file without rows. Its values lead readers to the type of each level."""
+    examples: dict[str, FolderValue] = {"string": "_", "boolean": False}
+    types = state.fields.types()
+    start = datetime.combine(EPOCH, time())
+    return tuple(
+        level.period_of(start) if level.unit else examples.get(types[level.source,], 0)
+        for level in state.partitioning.levels
+    )
+
+
 def show_their_types(state: State, folders: Collection[Folder]) -> bool:
     """Returns whether readers that guess the type of each level from the names of these folders get it right.
 
@@ -123,14 +136,13 @@ class FolderValues:
     The rules are the same for all formats and stores, so that a table can be copied to any file system.
     """
 
-    def __init__(self, state: State, existing: Iterable[Folder]) -> None:
+    def __init__(self, state: State, table: Table) -> None:
         levels = state.partitioning.levels
         columns = state.folder_columns
         self._by_level = {at: _Values(level.source, columns[at]) for at, level in enumerate(levels) if not level.unit}
-        if not self._by_level:
-            # Do not consume `existing`, which lists the files of the table.
-            return
-        for folder in existing:
+        # Listing the files is slow, and periods need no check.
+        files = table.entries() if self._by_level else []
+        for folder in (file.folder for file in files if file.rows):
             for at, values in self._by_level.items():
                 if (value := folder[at]) is not None:
                     values.remember(value_text(value))

@@ -15,7 +15,8 @@ from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import ConflictError, MissingFileError
 from headwater.lake._messages import listed
 from headwater.lake._state.state import State, only
-from headwater.lake._tables.table import DataFile, Table
+from headwater.lake._tables.files import DataFile
+from headwater.lake._tables.table import Table
 
 READ_ROWS_MAX = 65_536
 # Limits the memory of the nulls in a batch. They take no space in a file, but up to 16 bytes each in memory.
@@ -45,7 +46,7 @@ def read(
     migration = Migration(before.schema.inference, after.schema.inference)
     is_outdated = migration.affects(after.fields)
     stored = before.columns if is_outdated else columns
-    known = table.partition_values(file, before)
+    known = table.constants(file, before)
     constant_columns = only(known.columns, stored.names)
     constants = [known.values[name] for name in constant_columns.names]
     field_count = max(len(columns.types()), len(stored.types()), 1)

@@ -16,9 +16,9 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from headwater.errors import MisuseError
+from headwater.lake._formats.shared.arrow import bounds
 from headwater.lake._formats.shared.layout import JsonType
-from headwater.lake._tables.arrow import bounds
-from headwater.lake._tables.table import NewFile
+from headwater.lake._tables.files import NewFile
 
 BOUND_LENGTH_MAX = 64
 STATISTICS_PROPERTY = "delta.dataSkippingStatsColumns"

@@ -24,17 +24,12 @@ from headwater.lake._formats.delta.actions import (
 )
 from headwater.lake._formats.delta.log import deltalake
 from headwater.lake._formats.delta.version import ENGINE, PARQUET, ROWS_APPLICATION, Version, application
-from headwater.lake._formats.shared.schema import SharedSchema
+from headwater.lake._formats.shared import STATE_PROPERTY
 from headwater.lake._state.partitioning import value_text
 from headwater.lake._state.state import State
 from headwater.lake._stores.file_names import new_data_path
-from headwater.lake._tables.table import (
-    EPOCH,
-    STATE_PROPERTY,
-    DataFile,
-    NewFile,
-    replaced_files,
-)
+from headwater.lake._tables.files import DataFile, NewFile, replaced_files
+from headwater.lake._tables.table import EPOCH
 
 
 class Entry(NamedTuple):
@@ -51,14 +46,14 @@ class EntryBuilder:
     `kept_seconds` is how long a new table keeps replaced files; None for the default of Delta.
     """
 
-    def __init__(self, version: Version, schema: SharedSchema, state: State, kept_seconds: int | None) -> None:
-        self.layout = schema.layout(state)
+    def __init__(self, version: Version, state: State, kept_seconds: int | None) -> None:
+        self.layout = version.schema.layout(state)
         self.partition_columns = self.layout.new_partitioning or version.partition_columns
         # A field stays in the files, because its partition cannot tell empty text from null.
         left_out = {*self.partition_columns} & {*state.partitioning.added_columns}
         self.file_schema = pa.schema([each for each in self.layout.columns if each.name not in left_out])
         self._has_folders = bool({*self.partition_columns} & {*state.folder_columns})
-        self._types = {each.name: each.type for each in [*schema.columns, *self.layout.columns]}
+        self._types = {each.name: each.type for each in [*version.schema.columns, *self.layout.columns]}
         self._kept_seconds = kept_seconds
 
     def entry(
@@ -98,12 +93,13 @@ class EntryBuilder:
             if vector := vectors.get(old.path):
                 gone["deletionVector"] = {name: value for name, value in vector.items() if value is not None}
             actions.append({"remove": gone | {"deletionTimestamp": time_ms}})
-        return Entry(actions, uploads, Version(before.number + 1, metadata, protocol, state=state, rows=rows))
+        after = Version(before.table_name, before.number + 1, metadata, protocol, stored_state=state, rows=rows)
+        return Entry(actions, uploads, after)
 
     def _file(self, path: str, file: DataFile | NewFile, changes_data: bool) -> Action:
         values = {
             name: None if value is None else value_text(plain_value(value, self._types[name]))
-            for name, value in zip(self.partition_columns, file.partition, strict=True)
+            for name, value in zip(self.partition_columns, file.place.partition, strict=True)
         }
         return {"path": path, "size": file.size, "partitionValues": values, "dataChange": changes_data}
 
@@ -137,7 +133,7 @@ def _commit_info(
     if removed:
         operation = "MERGE" if files else "DELETE"
     else:
-        operation = "OPTIMIZE" if state == before.state else "STREAMING UPDATE"
+        operation = "OPTIMIZE" if state == before.schema.state else "STREAMING UPDATE"
     return {
         "timestamp": time_ms,
         "operation": operation,

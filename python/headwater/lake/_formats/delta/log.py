@@ -18,9 +18,7 @@ from typing import Any
 from headwater._process.extras import require
 from headwater._runtime.waits import waiting
 from headwater.errors import StorageError
-from headwater.lake._formats.delta.actions import (
-    Action,
-)
+from headwater.lake._formats.delta.actions import Action
 from headwater.lake._messages import log
 from headwater.lake._stores.local import LocalStore
 from headwater.lake._stores.scratch import scratch_directory

@@ -1,14 +1,8 @@
-"""A Delta table. deltalake reads its log and computes checkpoints; the entries of the log are written here.
-
-deltalake 1.7 does reject the slower of two writers. But it never syncs an entry, and one that a power failure has cut
-off makes the table unreadable. It also cannot commit files together with a property, and it drops the new columns of an
-append; `test_lake_maintenance.py` shows both failures. An entry is a few lines of JSON, and creating it is the commit.
-"""
+"""Lists the files of a Delta table, and makes its commits."""
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from datetime import date
 from functools import partial
@@ -19,33 +13,24 @@ import pyarrow as pa
 
 from headwater._headwater import TableColumns
 from headwater.errors import MisuseError
-from headwater.lake._formats.delta.actions import (
-    Action,
-    check_features,
-)
+from headwater.lake._formats.delta.actions import Action, check_features
 from headwater.lake._formats.delta.entries import EntryBuilder, plain_value
-from headwater.lake._formats.delta.log import DeltaLog, commit_info, deltalake
+from headwater.lake._formats.delta.log import LOG, DeltaLog, commit_info
 from headwater.lake._formats.delta.purge import Remaining, purge
 from headwater.lake._formats.delta.version import Version, VersionReader
 from headwater.lake._formats.errors import HAS_DELETES, unsupported_error
+from headwater.lake._formats.in_store import StoreStorage, TableInStore
+from headwater.lake._formats.shared import KEPT_SECONDS
 from headwater.lake._formats.shared.partitioner import SharedPartitioner
 from headwater.lake._formats.shared.partitioning import PartitionField
 from headwater.lake._formats.shared.schema import SharedSchema
 from headwater.lake._formats.shared.table import SharedTable
-from headwater.lake._formats.storage import StoreStorage
 from headwater.lake._state.partitioning import value_text
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import Store
+from headwater.lake._tables.files import DataFile, NewFile, Obstacle, Storage
 from headwater.lake._tables.folders import check_empty_text
-from headwater.lake._tables.table import (
-    EPOCH,
-    KEPT_SECONDS,
-    DataFile,
-    NewFile,
-    PartitionValues,
-    Storage,
-    Transaction,
-)
+from headwater.lake._tables.table import EPOCH, Constants, Transaction
 
 
 class _DeltaStorage(StoreStorage):
@@ -54,84 +39,72 @@ class _DeltaStorage(StoreStorage):
         return [file for file in super()._possibly_missing(files) if ":/" not in unquote(file.path)]
 
 
-class DeltaTable(SharedTable):
+class DeltaTable(TableInStore, SharedTable):
     format = "delta"
 
     def __init__(self, store: Store) -> None:
         if unquote(store.location) != store.location:
             raise MisuseError(f"deltalake cannot read a table at `{store.location}`", hint="choose a path without `%`")
-        super().__init__(store.location)
-        self.scratch = store.scratch
+        super().__init__(store)
         self.log = DeltaLog(store)
-        self.version = Version()
-        # The deletion vectors that `entries` has found, by the path of their file.
-        self.vectors: dict[str, Action] = {}
-        self._store = store
+        self.version = Version(self.name)
         self._reader = VersionReader(self.log)
+
+    def refresh(self) -> None:
+        self.version = self._reader.newest(self.version)
+
+    @property
+    def schema(self) -> SharedSchema:
+        return self.version.schema
+
+    @property
+    def gap(self) -> str | None:
+        return self.version.gap
 
     @property
     def storage(self) -> Storage:
-        return _DeltaStorage(self._store, self.version.metadata.get("id"), unquote)
+        return _DeltaStorage(self.store, self.version.metadata.get("id"), unquote)
 
-    def refresh(self) -> None:
-        newest = self._reader.newest(self.version)
-        if newest is not self.version:
-            self.use(newest)
-
-    def use(self, version: Version) -> None:
-        text = version.metadata.get("schemaString")
-        has_columns = text and json.loads(text)["fields"]
-        columns = pa.schema(deltalake.Schema.from_json(text).to_arrow() if has_columns else [])
-        self._set_schema(SharedSchema.of(self.name, columns, _fields(version.partition_columns), version.state))
-        self.version = replace(version, state=self.state)
-        self.gap = version.gap
+    def _add_actions(self) -> pa.Table:
+        with self.log.opened(self.version.number) as table:
+            return pa.table(table.get_add_actions())
 
     def entries(self) -> list[DataFile]:
         if self.state is None:
             return []
-        with self.log.opened(self.version.number) as table:
-            added = pa.table(table.get_add_actions())
-        wanted = ("path", "partition", "size_bytes", "deletion_vector")
-        rows = added.select([name for name in added.column_names if name in wanted]).to_pylist()
-        vectors = ((row["path"], row.get("deletion_vector")) for row in rows)
-        self.vectors = {path: vector for path, vector in vectors if vector and vector["pathOrInlineDv"]}
+        added = self._add_actions()
+        vectors = _deletion_vectors(added)
+        rows = added.select([name for name in added.column_names if name in ("path", "partition", "size_bytes")])
         names = self.version.partition_columns
         foreign = sorted({*names} - {*self.state.all_columns.names})
-        folder_of = self.schema.partitioning.folder_finder(self.state)
+        place_of = self.schema.partitioning.place_finder(self.state)
         files = []
-        for row, row_count in zip(rows, self._reader.row_counts(added), strict=True):
-            partition = tuple(_number(row["partition"][name]) for name in names)
-            file = DataFile(row["path"], folder_of(partition), row_count, row["size_bytes"], partition)
-            if file.path in self.vectors:
-                file = replace(file, obstacle=HAS_DELETES, is_readable=False)
+        for row, row_count in zip(rows.to_pylist(), self._reader.row_counts(added), strict=True):
+            obstacle = None
+            if row["path"] in vectors:
+                obstacle = HAS_DELETES
             elif filled := [name for name in foreign if row["partition"][name] is not None]:
-                obstacle = f"another program has given it a value of the partition column `{filled[0]}`"
-                file = replace(file, obstacle=obstacle)
-            files.append(file)
+                obstacle = Obstacle(f"another program has given it a value of the partition column `{filled[0]}`")
+            place = place_of(tuple(_number(row["partition"][name]) for name in names))
+            files.append(DataFile(row["path"], place, row_count, row["size_bytes"], obstacle=obstacle))
         return files
 
-    def partition_values(self, file: DataFile, state: State) -> PartitionValues:
+    def constants(self, file: DataFile, state: State) -> Constants:
         """Returns the values of all partition columns, because other programs leave them out of their files."""
         values = self._known_values(file)
-        return PartitionValues(TableColumns(pa.schema([self.schema.columns.field(name) for name in values])), values)
+        return Constants(TableColumns(pa.schema([self.schema.columns.field(name) for name in values])), values)
 
     def _known_values(self, file: DataFile) -> dict[str, bool | int | str]:
         """Returns the values of a file's partition that are not null, with dates as text."""
-        pairs = zip(self.version.partition_columns, file.partition, strict=True)
+        pairs = zip(self.version.partition_columns, file.place.partition, strict=True)
         columns = self.schema.columns
         return {name: plain_value(value, columns.field(name).type) for name, value in pairs if value is not None}
 
     def committed_ms(self) -> int | None:
         return commit_info(self.log.actions(self.version.number) or []).get("timestamp")
 
-    def error_text(self) -> str | None:
-        return self._store.error()
-
-    def set_error_text(self, text: str | None) -> None:
-        self._store.set_error(text)
-
     def recover(self) -> None:
-        self._store.recover()
+        self.store.recover(LOG)
 
     def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
         check_features(self.name, self.version.protocol, self.version.metadata)
@@ -141,6 +114,10 @@ class DeltaTable(SharedTable):
                 reason = f"it is partitioned by `{name}`, which is not text, an integer, a date or a boolean"
                 raise unsupported_error(self.name, reason)
         return _DeltaTransaction(self, state, deletes_replaced=deletes_replaced)
+
+    def deletion_vectors(self, files: Sequence[DataFile]) -> dict[str, Action]:
+        """Returns the deletion vectors of at least these files, by their path."""
+        return _deletion_vectors(self._add_actions()) if any(file.obstacle == HAS_DELETES for file in files) else {}
 
     def unused_paths(self) -> set[str]:
         """Returns our files that no version has listed during `delta.deletedFileRetentionDuration`."""
@@ -153,7 +130,7 @@ class DeltaTable(SharedTable):
         with self.log.opened(self.version.number) as table:
             removed = _removed_files(table)
         files = self.entries()
-        self.storage.delete(_both_spellings(removed) & self._store.paths(), keeping=files)
+        self.storage.delete(_both_spellings(removed) & self.store.paths(), keeping=files)
         assert self.state is not None
         partitions = {
             frozenset((name, value_text(value)) for name, value in self._known_values(file).items()) for file in files
@@ -168,10 +145,14 @@ class _DeltaTransaction(Transaction):
         self._table = table
         self._deletes_replaced = deletes_replaced
         kept_seconds = KEPT_SECONDS if deletes_replaced else None
-        self._builder = EntryBuilder(table.version, table.schema, state, kept_seconds)
+        self._builder = EntryBuilder(table.version, state, kept_seconds)
         self.columns = TableColumns(self._builder.layout.columns)
         self.file_columns = TableColumns(self._builder.file_schema)
-        self.partitioner = SharedPartitioner(table.schema, state, _fields(self._builder.partition_columns, state))
+        fields = [
+            PartitionField((name,), "identity", partial(_stored_value, state, name))
+            for name in self._builder.partition_columns
+        ]
+        self.partitioner = SharedPartitioner(table.schema, state, fields)
 
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
         if state.current and self._is_set("delta.enableChangeDataFeed"):
@@ -201,12 +182,20 @@ class _DeltaTransaction(Transaction):
 
     def _write_entry(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile]) -> None:
         table = self._table
-        table.log.store.claim(table.format)
-        actions, uploads, after = self._builder.entry(table.version, state, files, removed, table.vectors)
+        table.store.claim(table.format)
+        vectors = table.deletion_vectors(removed)
+        actions, uploads, after = self._builder.entry(table.version, state, files, removed, vectors)
         self.uploads = [*self.uploads, *uploads]
-        table.log.store.upload_all(uploads)
-        table.use(replace(after, entry=table.log.append(after.number, actions)))
+        table.store.upload_all(uploads)
+        table.version = replace(after, entry=table.log.append(after.number, actions))
         table.log.maintain(after.number, after.properties)
+
+
+def _deletion_vectors(added: pa.Table) -> dict[str, Action]:
+    if "deletion_vector" not in added.column_names:
+        return {}
+    pairs = zip(added["path"].to_pylist(), added["deletion_vector"].to_pylist(), strict=True)
+    return {path: vector for path, vector in pairs if vector and vector["pathOrInlineDv"]}
 
 
 def _removed_files(table: Any) -> set[str]:
@@ -220,14 +209,9 @@ def _both_spellings(paths: set[str]) -> set[str]:
     return {*paths, *map(unquote, paths)}
 
 
-def _fields(partition_columns: Iterable[str], state: State | None = None) -> list[PartitionField]:
-    """Only the fields that divide new rows need a `state`."""
-    return [PartitionField((name,), "identity", partial(_stored_value, state, name)) for name in partition_columns]
-
-
-def _stored_value(state: State | None, column: str, value: Any) -> Any:
+def _stored_value(state: State, column: str, value: Any) -> Any:
     """Returns the value of a partition. In the log, empty text means null."""
-    if value == "" and state:
+    if value == "":
         check_empty_text(state, column)
         return None
     return value

@@ -11,6 +11,7 @@ import json
 from collections.abc import Mapping
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from itertools import count
 from typing import Any
 from urllib.parse import unquote
@@ -19,16 +20,13 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from headwater.errors import MisuseError
-from headwater.lake._formats.delta.actions import (
-    Action,
-    unpacked_record,
-)
-from headwater.lake._formats.delta.log import DeltaLog, commit_info
+from headwater.lake._formats.delta.actions import Action, unpacked_record
+from headwater.lake._formats.delta.log import DeltaLog, commit_info, deltalake
 from headwater.lake._formats.errors import foreign_rows_error, gap_from_rows, unsupported_error
+from headwater.lake._formats.shared import STATE_PROPERTY
+from headwater.lake._formats.shared.partitioning import PartitionField
+from headwater.lake._formats.shared.schema import SharedSchema
 from headwater.lake._state.state import State
-from headwater.lake._tables.table import (
-    STATE_PROPERTY,
-)
 
 ENGINE = "headwater/"
 PARQUET = {"provider": "parquet", "options": {}}
@@ -43,17 +41,26 @@ def application(state: State, partition: int) -> str:
 
 @dataclass(frozen=True)
 class Version:
-    """The default is that of a missing table."""
+    """The defaults are those of a missing table."""
 
+    table_name: str
     number: int = -1
     metadata: Action = field(default_factory=dict)
     protocol: Action = field(default_factory=dict)
     # Its entry in the log. It differs if the table was deleted and created again.
     entry: bytes | None = None
-    state: State | None = None
+    # The state as the log has it. `schema.state` also reflects what other programs have done to the columns.
+    stored_state: State | None = None
     rows: int = 0
     # See `Table.gap`.
     gap: str | None = None
+
+    @cached_property
+    def schema(self) -> SharedSchema:
+        text = self.metadata.get("schemaString")
+        columns = pa.schema(deltalake.Schema.from_json(text).to_arrow() if text and json.loads(text)["fields"] else [])
+        fields = [PartitionField((name,), "identity", lambda value: value) for name in self.partition_columns]
+        return SharedSchema.of(self.table_name, columns, fields, self.stored_state)
 
     @property
     def partition_columns(self) -> list[str]:
@@ -73,15 +80,16 @@ class VersionReader:
     def newest(self, known: Version) -> Version:
         """Returns `known` itself after two small reads, if it is still the newest."""
         history = self._log
-        is_same = known.state and known.entry and history.entry(known.number) == known.entry
+        is_same = known.stored_state and known.entry and history.entry(known.number) == known.entry
         if is_same and not history.entry(known.number + 1):
             return known
         if not history.names():
-            return Version()
+            return Version(history.name)
         if found := self._without_columns():
             return found
         with history.opened(None) as table:
-            version = Version(table.version(), _metadata(table), _protocol(table), history.entry(table.version()))
+            number = table.version()
+            version = Version(history.name, number, _metadata(table), _protocol(table), history.entry(number))
             return self._with_state(version, table)
 
     def _without_columns(self) -> Version | None:
@@ -95,7 +103,7 @@ class VersionReader:
                 found |= {name: action[name] for name in ("protocol", "metaData") if name in action}
             if "metaData" not in found or json.loads(found["metaData"]["schemaString"])["fields"]:
                 return None
-        return Version(number - 1, found["metaData"], found["protocol"]) if found else None
+        return Version(self._log.name, number - 1, found["metaData"], found["protocol"]) if found else None
 
     def _with_state(self, version: Version, table: Any) -> Version:
         name = self._log.name
@@ -112,7 +120,7 @@ class VersionReader:
         number, is_certain = self._version_with_offsets(version.number)
         with nullcontext(table) if number == version.number else self._log.opened(number) as exported:
             gap = None if is_certain else gap_from_rows(name, rows, exported.transaction_version(ROWS_APPLICATION))
-            return replace(version, state=self._with_position(state, exported), rows=rows, gap=gap)
+            return replace(version, stored_state=self._with_position(state, exported), rows=rows, gap=gap)
 
     def _stored_state(self, version: Version) -> State:
         """Returns the newest stored state. Also searches the log, because some tools remove unknown properties."""

@@ -11,7 +11,7 @@ from typing import Any
 import pyarrow as pa
 from pyiceberg import exceptions, partitioning, transforms
 from pyiceberg.io.pyarrow import pyarrow_to_schema
-from pyiceberg.schema import Schema
+from pyiceberg.schema import Schema, assign_fresh_schema_ids
 from pyiceberg.table import Table as PyIcebergTable
 from pyiceberg.table import update
 from pyiceberg.table.metadata import TableMetadata
@@ -19,13 +19,30 @@ from pyiceberg.table.sorting import SortOrder
 
 from headwater.errors import MisuseError
 from headwater.lake._formats.iceberg.updates import Updates
+from headwater.lake._formats.shared.arrow import table_schema
 from headwater.lake._formats.shared.layout import JsonType, Layout
-from headwater.lake._formats.shared.nested_types import children_of, with_children
+from headwater.lake._formats.shared.nested_types import FieldPath, as_struct, children_of, nested_kind, with_children
 from headwater.lake._formats.shared.partitioning import PartitionField
+from headwater.lake._formats.shared.schema import with_names
 from headwater.lake._state.partitioning import UNITS
+from headwater.lake._state.state import State
 
 FIELD_ID = b"PARQUET:field_id"
+# Iceberg numbers the fields of a partitioning from here.
+FIRST_PARTITION_ID = 1000
 TRANSFORM_KINDS: dict[str, Any] = {kind: kind for kind in ("identity", *UNITS)}
+
+
+def new_table(state: State) -> tuple[Schema, partitioning.PartitionSpec]:
+    """Returns the columns and the partitioning with which an export creates a table."""
+    with column_errors():
+        schema = assign_fresh_schema_ids(without_ids(table_schema(state)))
+    identity: Any = transforms.IdentityTransform()
+    fields = [
+        partitioning.PartitionField(schema.find_field(name).field_id, id, identity, name)
+        for id, name in enumerate(state.folder_columns, FIRST_PARTITION_ID)
+    ]
+    return schema, partitioning.PartitionSpec(*fields)
 
 
 def column_changes(metadata: TableMetadata, layout: Layout) -> Updates:
@@ -163,3 +180,32 @@ def with_ids(type: pa.DataType, iceberg: Any) -> pa.DataType:
     if pa.types.is_map(type):
         return pa.map_(marked(type.key_field, iceberg.key_field), marked(type.item_field, iceberg.value_field))
     return pa.list_(marked(type.value_field, iceberg.element_field)) if pa.types.is_list(type) else type
+
+
+def with_distinct_paths(state: State, stored: pa.Schema) -> State:
+    """Numbers each new field whose path with dots is that of another, as for `a.b` beside a struct `a` with `b`."""
+
+    def paths(type: pa.DataType, parent: FieldPath) -> Iterator[FieldPath]:
+        for name, each in children_of(type).items():
+            yield (*parent, name)
+            yield from paths(each.type, (*parent, name))
+
+    def numbered(type: pa.DataType, parent: FieldPath) -> pa.DataType:
+        fields = children_of(type)
+        names = {name.lower() for name in fields}
+        for name, each in fields.items():
+            path = (*parent, name)
+            number = 1
+            while path not in known and nested_kind(type) == "struct" and ".".join(path) in taken:
+                number += 1
+                if f"{name}_{number}".lower() not in names:
+                    path = (*parent, f"{name}_{number}")
+            taken.add(".".join(path))
+            named = each if path[-1] == name else each.with_name(path[-1])
+            fields[name] = named.with_type(numbered(each.type, path))
+        return with_children(type, fields) if fields else type
+
+    known = set(paths(as_struct(stored), ()))
+    own = as_struct(pa.schema(state.columns.with_plain_types()))
+    taken = set(map(".".join, known))
+    return with_names(state, own, numbered(own, ()))

@@ -21,18 +21,17 @@ from pyiceberg.utils.concurrent import ExecutorFactory
 from headwater.errors import MisuseError
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.iceberg.catalogs import create_table, open_catalog
+from headwater.lake._formats.iceberg.columns import new_table
 from headwater.lake._formats.iceberg.glue import for_commits
-from headwater.lake._formats.iceberg.table import IcebergTable, local_path, new_table, open_file
+from headwater.lake._formats.iceberg.table import IcebergTable, local_path
 from headwater.lake._formats.iceberg.transaction import FORMAT_VERSION_MAX, IcebergTransaction
 from headwater.lake._formats.iceberg.updates import Updates
+from headwater.lake._formats.shared import STATE_PROPERTY
+from headwater.lake._state.failure import Failure
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import StorageOptions
-from headwater.lake._tables.table import (
-    STATE_PROPERTY,
-    DataFile,
-    Storage,
-    Transaction,
-)
+from headwater.lake._tables.files import DataFile, Storage
+from headwater.lake._tables.table import Transaction
 
 # Credentials from a REST catalog expire, often without a stated time. Older ones are renewed before each file.
 CREDENTIALS_SECONDS = 5.0
@@ -46,7 +45,7 @@ class _CatalogStorage(Storage):
         self._table = table
 
     def open(self, file: DataFile) -> IO[bytes]:
-        return open_file(self._table, file)
+        return self._table.open_file(file)
 
     def local_path(self, file: DataFile) -> Path | None:
         return local_path(file)
@@ -84,28 +83,28 @@ class IcebergInCatalog(IcebergTable):
         return None
 
     def io(self) -> FileIO:
-        assert self.loaded is not None
         is_old = isinstance(self._catalog, RestCatalog) and time.monotonic() > self._loaded_at + CREDENTIALS_SECONDS
         if is_old and (newest := self._load()):
             self.loaded.io = newest.io
         return self.loaded.io
 
-    def error_text(self) -> str | None:
-        return self.loaded.properties.get(ERROR_PROPERTY) if self.loaded else None
+    def failure(self) -> Failure | None:
+        text = self.loaded.properties.get(ERROR_PROPERTY) if self.version.table else None
+        return Failure.from_text(text) if text else None
 
-    def set_error_text(self, text: str | None) -> None:
-        if self.loaded is None:
+    def set_failure(self, failure: Failure | None) -> None:
+        if self.version.table is None:
             return
         change: Any = update.RemovePropertiesUpdate(removals=[ERROR_PROPERTY])
-        if text:
-            change = update.SetPropertiesUpdate(updates={ERROR_PROPERTY: text})
+        if failure:
+            change = update.SetPropertiesUpdate(updates={ERROR_PROPERTY: failure.to_text()})
         self._send(self.loaded, Updates((change,)), "ask for the right to change the table's properties")
 
     def recover(self) -> None:
         """A commit is one request, so there is nothing to complete."""
 
     def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
-        if self.loaded is None:
+        if self.version.table is None:
             self._create(state, deletes_replaced=deletes_replaced)
         return IcebergTransaction(self, state, deletes_replaced=deletes_replaced)
 
@@ -116,7 +115,7 @@ class IcebergInCatalog(IcebergTable):
             properties[TableProperties.METADATA_DELETE_AFTER_COMMIT_ENABLED] = "true"
         create_table(self._catalog, self.name, schema=schema, partition_spec=spec, properties=properties)
         self.refresh()
-        if self.loaded is None:
+        if self.version.table is None:
             raise MisuseError(
                 f"the name `{self.name}` is taken, but the catalog does not return it as an Iceberg table",
                 hint="ask for the right to read it, or choose another name",
@@ -126,7 +125,6 @@ class IcebergInCatalog(IcebergTable):
             raise ConflictError
 
     def data_location(self, path: str) -> str:
-        assert self.loaded is not None
         return self.loaded.location_provider().new_data_location(path.removeprefix("data/"))
 
     def upload(self, local: Path, location: str) -> None:

@@ -20,25 +20,20 @@ from pyiceberg.table.sorting import UNSORTED_SORT_ORDER
 
 from headwater.errors import MisuseError
 from headwater.lake._errors import ConflictError
+from headwater.lake._formats.iceberg.columns import new_table
 from headwater.lake._formats.iceberg.files import Buckets, TableFileIO
-from headwater.lake._formats.iceberg.snapshots import (
-    expired_snapshots,
-)
-from headwater.lake._formats.iceberg.table import IcebergTable, local_path, new_table, open_file
+from headwater.lake._formats.iceberg.snapshots import expired_snapshots
+from headwater.lake._formats.iceberg.table import IcebergTable, local_path
 from headwater.lake._formats.iceberg.transaction import IcebergTransaction
 from headwater.lake._formats.iceberg.updates import Updates, snapshot_removal
-from headwater.lake._formats.storage import StoreStorage
+from headwater.lake._formats.in_store import StoreStorage, TableInStore
+from headwater.lake._formats.shared import KEPT_SECONDS, STATE_PROPERTY
 from headwater.lake._state.state import State
 from headwater.lake._stores.bucket import BucketStore
 from headwater.lake._stores.file_names import is_own_data_path
 from headwater.lake._stores.store import StorageOptions, Store
-from headwater.lake._tables.table import (
-    KEPT_SECONDS,
-    STATE_PROPERTY,
-    DataFile,
-    Storage,
-    Transaction,
-)
+from headwater.lake._tables.files import DataFile, Storage
+from headwater.lake._tables.table import Transaction
 
 HINT = "metadata/version-hint.text"
 # Every version lists all snapshots, so an unlimited history would make each commit slower than the last. Further
@@ -47,14 +42,14 @@ SNAPSHOTS_MAX = 100
 
 
 class _DirectoryStorage(StoreStorage):
-    def __init__(self, table: IcebergDirectory, store: Store) -> None:
+    def __init__(self, table: IcebergDirectory) -> None:
         # A tag or a second branch asks to keep the files of its snapshot.
-        is_ours = table.loaded is not None and len(table.loaded.metadata.refs) <= 1
-        super().__init__(store, table.id if is_ours else None, table.in_store)
+        is_ours = table.version.table is not None and len(table.loaded.metadata.refs) <= 1
+        super().__init__(table.store, table.id if is_ours else None, table.in_store)
         self._table = table
 
     def open(self, file: DataFile) -> IO[bytes]:
-        return open_file(self._table, file)
+        return self._table.open_file(file)
 
     def local_path(self, file: DataFile) -> Path | None:
         return local_path(file)
@@ -63,27 +58,25 @@ class _DirectoryStorage(StoreStorage):
         super().delete(map(self._in_store, paths), keeping=keeping)
 
 
-class IcebergDirectory(IcebergTable):
+class IcebergDirectory(TableInStore, IcebergTable):
     def __init__(self, store: Store, storage_options: StorageOptions) -> None:
-        super().__init__(store.location, {})
-        self.scratch = store.scratch
-        self._store = store
+        TableInStore.__init__(self, store)
+        IcebergTable.__init__(self, store.location, {})
         self._io = TableFileIO(Buckets(storage_options, store if isinstance(store, BucketStore) else None).properties())
 
     @property
     def storage(self) -> Storage:
-        return _DirectoryStorage(self, self._store)
+        return _DirectoryStorage(self)
 
     @property
     def id(self) -> str:
-        assert self.loaded is not None
         return str(self.loaded.metadata.table_uuid)
 
     def in_store(self, location: str) -> str:
         return location.removeprefix(f"{self.name}/")
 
     def _newest(self) -> int:
-        return max(map(_version, self._store.names("metadata", "v")), default=0)
+        return max(map(_version, self.store.names("metadata", "v")), default=0)
 
     def _table(self, metadata: TableMetadata, version: int) -> PyIcebergTable:
         location = f"{self.name}/{_file(version)}"
@@ -94,7 +87,7 @@ class IcebergDirectory(IcebergTable):
             version = self._newest()
             if not version:
                 return None
-            with self._store.open(_file(version)) as file:
+            with self.store.open(_file(version)) as file:
                 metadata = TableMetadataUtil.parse_raw(file.read().decode())
         if metadata.location != self.name:
             raise MisuseError(
@@ -103,33 +96,30 @@ class IcebergDirectory(IcebergTable):
             )
         return self._table(metadata, version)
 
-    def error_text(self) -> str | None:
-        return self._store.error()
-
-    def set_error_text(self, text: str | None) -> None:
-        self._store.set_error(text)
-
     def recover(self) -> None:
-        self._store.recover()
-        # Looks again after writing, in case it has overwritten the hint of a newer commit.
-        while (newest := self._newest()) and self._store.read(HINT) != b"%d" % newest:
-            self._store.write(HINT, b"%d" % newest)
+        self.store.recover("metadata")
+        self._update_hint()
+
+    def _update_hint(self) -> None:
+        # Look again after writing, in case it has overwritten the hint of a newer commit.
+        while (newest := self._newest()) and self.store.read(HINT) != b"%d" % newest:
+            self.store.write(HINT, b"%d" % newest)
 
     def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
-        if self.loaded is None:
+        if self.version.table is None:
             # The first commit creates the table.
             properties = {STATE_PROPERTY: state.to_text()}
             self._use(self._table(new_table_metadata(*new_table(state), UNSORTED_SORT_ORDER, self.name, properties), 0))
         return IcebergTransaction(self, state, deletes_replaced=deletes_replaced)
 
     def claim(self) -> None:
-        self._store.claim(self.format)
+        self.store.claim(self.format)
 
     def data_location(self, path: str) -> str:
         return f"{self.name}/{path}"
 
     def upload(self, local: Path, location: str) -> None:
-        self._store.upload(local, self.in_store(location))
+        self.store.upload(local, self.in_store(location))
 
     def deletable(self, *, deletes_replaced: bool) -> Callable[[str], bool]:
         return lambda location: deletes_replaced or is_own_data_path(self.id, self.in_store(location))
@@ -142,23 +132,23 @@ class IcebergDirectory(IcebergTable):
             location = table.metadata_location if previous else None
             metadata = update.update_table_metadata(table.metadata, changes, metadata_location=location)
             # The write fails after any other commit, so the requirements need no check.
-            self._store.write_if(_file(version), metadata.model_dump_json().encode(), None)
+            self.store.write_if(_file(version), metadata.model_dump_json().encode(), None)
             if self._newest() > previous + SNAPSHOTS_MAX:
                 # We are so far behind that this version had already been deleted, so the write did not conflict.
-                self._store.delete(_file(version))
+                self.store.delete(_file(version))
                 raise ConflictError
-            self.recover()
+            self._update_hint()
             if version > SNAPSHOTS_MAX + 1:
-                self._store.delete(_file(version - SNAPSHOTS_MAX - 1))
+                self.store.delete(_file(version - SNAPSHOTS_MAX - 1))
             self._adopt(table, metadata, f"{self.name}/{_file(version)}")
 
     def _forget_metadata(self, table: PyIcebergTable) -> None:
         # Deleting a file would let a slow writer commit its version again, which no reader would see.
         current = _version(basename(table.metadata_location))
         content = table.metadata.model_dump_json().encode()
-        for version in map(_version, self._store.names("metadata", "v")):
+        for version in map(_version, self.store.names("metadata", "v")):
             if 0 < version < current:
-                self._store.write(_file(version), content)
+                self.store.write(_file(version), content)
 
 
 def _expiry(metadata: TableMetadata, updates: Updates) -> Updates:

@@ -25,13 +25,9 @@ from pyiceberg.utils.concurrent import ExecutorFactory
 from pyiceberg.utils.properties import property_as_bool
 
 from headwater.lake._errors import ConflictError
-from headwater.lake._formats.iceberg.columns import (
-    specs_without_source,
-)
-from headwater.lake._tables.arrow import bounds
-from headwater.lake._tables.table import (
-    NewFile,
-)
+from headwater.lake._formats.iceberg.columns import specs_without_source
+from headwater.lake._formats.shared.arrow import bounds
+from headwater.lake._tables.files import NewFile
 
 
 class SnapshotWriter:
@@ -212,7 +208,7 @@ def manifest_entry(file: NewFile, path: str, columns: pa.Schema, metadata: Table
         content=manifest.DataFileContent.DATA,
         file_path=path,
         file_format=manifest.FileFormat.PARQUET,
-        partition=Record(*file.partition),
+        partition=Record(*file.place.partition),
         record_count=file.rows,
         file_size_in_bytes=file.size,
         value_counts=dict.fromkeys(nulls, file.rows),

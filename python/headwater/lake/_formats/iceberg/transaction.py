@@ -37,19 +37,14 @@ from headwater.lake._formats.iceberg.snapshots import (
 )
 from headwater.lake._formats.iceberg.table import IcebergTable
 from headwater.lake._formats.iceberg.updates import Updates, snapshot_removal
+from headwater.lake._formats.shared import KEPT_SECONDS, STATE_PROPERTY
 from headwater.lake._formats.shared.partitioner import SharedPartitioner
 from headwater.lake._messages import warn
 from headwater.lake._state.document import to_text
 from headwater.lake._state.state import State
 from headwater.lake._stores.file_names import new_data_path
-from headwater.lake._tables.table import (
-    KEPT_SECONDS,
-    STATE_PROPERTY,
-    DataFile,
-    NewFile,
-    Transaction,
-    replaced_files,
-)
+from headwater.lake._tables.files import DataFile, NewFile, replaced_files
+from headwater.lake._tables.table import Transaction
 
 # The newest format that pyiceberg writes.
 FORMAT_VERSION_MAX = 2
@@ -68,7 +63,6 @@ class IcebergTransaction(Transaction):
     """Collects changes of the columns and new snapshots, and commits them once."""
 
     def __init__(self, table: IcebergTable, state: State, *, deletes_replaced: bool) -> None:
-        assert table.loaded is not None
         self.uploads: list[str] = []
         self._table = table
         self._loaded = loaded = table.loaded
@@ -123,7 +117,7 @@ class IcebergTransaction(Transaction):
     def _write_snapshots(self, steps: Sequence[_Step]) -> Updates:
         table = self._table
         has_new_ids = bool(self._layout.retyped and table.state and table.state.reading.has_had_rows)
-        retypings = table.retypings + 1 if has_new_ids else table.retypings
+        retypings = table.version.retypings + has_new_ids
         rows = count_rows(self._loaded)
         head = self._loaded.current_snapshot()
         changes: list[Any] = []

@@ -6,4 +6,10 @@ layout         the result of that for one commit
 partitioning   finds the folders of an export in the table's partitioning
 partitioner    divides new rows by that partitioning
 nested_types   functions on Arrow types
+arrow          the columns of a state and the bounds of a file, through pyarrow
 """
+
+# The table property with the state of the export.
+STATE_PROPERTY = "headwater.state"
+# How long replaced files stay at least, for running queries, unless a property of the table says otherwise.
+KEPT_SECONDS = 600

@@ -11,18 +11,14 @@ import pyarrow.compute as pc
 
 from headwater._headwater import TableRows
 from headwater.errors import MisuseError
-from headwater.lake._formats.shared.nested_types import (
-    FieldPath,
-    child_values,
-    children_of,
-    has_required,
-)
+from headwater.lake._formats.shared.nested_types import FieldPath, child_values, children_of, has_required
 from headwater.lake._formats.shared.partitioning import PartitionField, StoredPartitioning
 from headwater.lake._formats.shared.schema import SharedSchema
 from headwater.lake._messages import warn
 from headwater.lake._state.partitioning import UNITS, FolderValue
 from headwater.lake._state.state import State
-from headwater.lake._tables.table import Partitioner, Place
+from headwater.lake._tables.files import Place
+from headwater.lake._tables.table import Partitioner
 
 
 class SharedPartitioner(Partitioner):
@@ -34,7 +30,7 @@ class SharedPartitioner(Partitioner):
         self._table_name = schema.name
         self._fields = fields
         self._required = [each for each in schema.columns if has_required(each)]
-        self._folder_of = StoredPartitioning(schema.columns, fields).folder_finder(state)
+        self._place_of = StoredPartitioning(schema.columns, fields).place_finder(state)
         # For each field, its values by their numbers, and the reverse.
         self._values: list[list[Any]] = [[] for _ in fields]
         self._numbers: list[dict[Any, int]] = [{} for _ in fields]
@@ -53,8 +49,7 @@ class SharedPartitioner(Partitioner):
         return TableRows(batch)
 
     def place(self, keys: Sequence[FolderValue]) -> Place:
-        partition = tuple(values[cast("int", key)] for values, key in zip(self._values, keys, strict=True))
-        return Place(self._folder_of(partition), partition)
+        return self._place_of(tuple(values[cast("int", key)] for values, key in zip(self._values, keys, strict=True)))
 
     def _number(self, at: int, value: Any) -> int:
         number = self._numbers[at].setdefault(value, len(self._values[at]))

@@ -10,12 +10,10 @@ from typing import Any, Literal, NamedTuple, cast
 
 import pyarrow as pa
 
-from headwater.lake._formats.shared.nested_types import (
-    FieldPath,
-)
-from headwater.lake._state.partitioning import UNITS, Folder, FolderValue, Level, Unit
+from headwater.lake._formats.shared.nested_types import FieldPath
+from headwater.lake._state.partitioning import UNITS, FolderValue, Level, Unit
 from headwater.lake._state.state import State
-from headwater.lake._tables.table import Partition
+from headwater.lake._tables.files import Place
 
 
 class PartitionField(NamedTuple):
@@ -62,12 +60,12 @@ class StoredPartitioning:
                     return at
         return None
 
-    def folder_finder(self, state: State) -> Callable[[Partition], Folder]:
-        """Returns the function that gives the folder of a file from its values of the fields."""
+    def place_finder(self, state: State) -> Callable[[tuple[Any, ...]], Place]:
+        """Returns the function that gives the place of a file from its values of the fields."""
         levels = state.partitioning.levels
         positions = [self.field_of(state, level) for level in levels]
 
-        def value(level: Level, at: int | None, partition: Partition) -> FolderValue:
+        def value(level: Level, at: int | None, partition: tuple[Any, ...]) -> FolderValue:
             if at is None or partition[at] is None:
                 return None
             by = self.fields[at]
@@ -78,7 +76,8 @@ class StoredPartitioning:
             start = _start_of("day" if by.kind == "identity" else by.kind, partition[at])
             return level.period_of(start) if start else None
 
-        return lambda partition: tuple(value(level, at, partition) for level, at in zip(levels, positions, strict=True))
+        pairs = list(zip(levels, positions, strict=True))
+        return lambda partition: Place(tuple(value(level, at, partition) for level, at in pairs), partition)
 
 
 def _start_of(unit: str, count: int) -> datetime | None:

@@ -11,7 +11,7 @@ So an export only compares the columns that it fills, and ignores comments, prop
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Self
 
@@ -19,28 +19,23 @@ import pyarrow as pa
 
 from headwater._headwater import TableColumns
 from headwater.errors import MisuseError
-from headwater.lake._formats.shared.layout import Layout
+from headwater.lake._formats.shared.arrow import table_schema
+from headwater.lake._formats.shared.layout import Layout, TypeFitter, lost_column_error
 from headwater.lake._formats.shared.nested_types import (
     FieldPath,
     as_struct,
-    children_of,
     declared_type,
-    may_hold,
-    nested_kind,
     normalized,
-    type_name,
-    with_children,
     with_stored_spelling,
 )
 from headwater.lake._formats.shared.partitioning import PartitionField, StoredPartitioning
 from headwater.lake._state.state import Schema, State
-from headwater.lake._tables.arrow import table_schema
-from headwater.lake._tables.table import TableSchema
+from headwater.lake._tables.schema import TableSchema
 
 
 @dataclass(frozen=True, kw_only=True)
 class SharedSchema(TableSchema):
-    # That of the table, for messages.
+    # The name of the table, for messages.
     name: str
     columns: pa.Schema
     partitioning: StoredPartitioning
@@ -81,10 +76,10 @@ class SharedSchema(TableSchema):
         names = {name.lower() for name in state.columns.names}
         absent = [name for name in state.schema.lost_columns if name not in self.columns.names]
         if lost := [name for name in absent if name.lower() in names]:
-            raise self._lost_column_error((lost[0],))
+            raise lost_column_error(self.name, (lost[0],))
         own = as_struct(pa.schema(state.columns.with_plain_types()))
         earlier = as_struct(pa.schema(self.state.columns.with_plain_types())) if self.state else None
-        state = _with_names(state, own, with_stored_spelling(own, earlier, as_struct(self.columns)))
+        state = with_names(state, own, with_stored_spelling(own, earlier, as_struct(self.columns)))
         return state if self.state or not self.partitioning.fields else self._with_partitioning(state)
 
     def _with_partitioning(self, state: State) -> State:
@@ -121,18 +116,21 @@ class SharedSchema(TableSchema):
 
     def layout(self, state: State) -> Layout:
         own = table_schema(state)
-        layout = Layout()
-        if self.state or self.partitioning.fields:
+        is_partitioning_chosen = bool(self.state or self.partitioning.fields)
+        if is_partitioning_chosen:
             lacking = set(state.partitioning.added_columns) - set(self.columns.names)
             own = pa.schema([each for each in own if each.name not in lacking])
-        else:
-            layout.new_partitioning = state.folder_columns
         earlier = table_schema(self.last_state) if self.last_state else pa.schema([])
-        layout.has_own_order = earlier.names == self.columns.names
-        written = self._type_to_write((), as_struct(own), as_struct(earlier), as_struct(self.columns), layout)
-        layout.columns = pa.schema(list(written))
+        fitter = TypeFitter(self.name, has_commit=self.state is not None)
+        written = fitter.type_to_write((), as_struct(own), as_struct(earlier), as_struct(self.columns))
         sources = {each.source for each in self.partitioning.fields}
-        layout.dropped -= sources
+        layout = Layout(
+            columns=pa.schema(list(written)),
+            retyped=fitter.retyped,
+            dropped=fitter.dropped - sources,
+            has_own_order=earlier.names == self.columns.names,
+            new_partitioning=[] if is_partitioning_chosen else state.folder_columns,
+        )
         self.check_not_retyped(layout, sources)
         return layout
 
@@ -143,52 +141,6 @@ class SharedSchema(TableSchema):
                 hint='name its type in `value_schema`, and keep values that do not fit with `bad_rows="column"`',
                 arguments={"value_schema": None, "bad_rows": "column"},
             )
-
-    def _type_to_write(
-        self, path: FieldPath, own: pa.DataType, earlier: pa.DataType | None, stored: pa.DataType, layout: Layout
-    ) -> pa.DataType:
-        """Returns the type in which values of the type `own` are written. The last commit had the type `earlier`."""
-        if nested_kind(own) and nested_kind(own) == nested_kind(stored):
-            before = children_of(earlier) if earlier is not None and nested_kind(earlier) == nested_kind(own) else {}
-            known = children_of(stored)
-            fields = children_of(own)
-            layout.dropped |= {(*path, name) for name in before.keys() - fields.keys()}
-            for name, each in fields.items():
-                if name in known:
-                    old = before[name].type if name in before else None
-                    type = self._type_to_write((*path, name), each.type, old, known[name].type, layout)
-                    fields[name] = each.with_type(type)
-                elif name in before and path and self.state:
-                    raise self._lost_column_error((*path, name))
-            return with_children(own, fields)
-        if normalized(own) == normalized(stored):
-            return own
-        # No other program has changed the type, so the export may.
-        if (
-            earlier is not None
-            and nested_kind(earlier) == nested_kind(stored)
-            and (nested_kind(stored) or normalized(earlier) == normalized(stored))
-        ):
-            layout.retyped.add(path[0])
-            return own
-        if not may_hold(normalized(stored), normalized(own)):
-            raise MisuseError(
-                f"column `{'.'.join(path)}` of the table `{self.name}` has the type {type_name(stored) or stored}, "
-                f"which cannot hold values of the type {type_name(own)}",
-                hint="change its type in the table, choose that type with `value_schema`, or leave it out of `columns`",
-                arguments={"value_schema": None, "columns": None},
-            )
-        return normalized(stored)
-
-    def _lost_column_error(self, path: FieldPath) -> MisuseError:
-        hint = "restore its name, or add it again"
-        if len(path) == 1:
-            hint += ", or leave it out of `columns`"
-        return MisuseError(
-            f"another program has dropped or renamed the column `{'.'.join(path)}` of the table `{self.name}`",
-            hint=hint,
-            arguments={"columns": None},
-        )
 
 
 def _reconciled(state: State, stored: pa.Schema) -> State:
@@ -229,36 +181,7 @@ def _types(schema: Schema, stored: pa.Schema, columns: Iterable[str]) -> dict[st
     return {name: type for name, type in found.items() if type}
 
 
-def with_distinct_paths(state: State, stored: pa.Schema) -> State:
-    """Numbers each new field whose path with dots is that of another, as for `a.b` beside a struct `a` with `b`."""
-
-    def paths(type: pa.DataType, parent: FieldPath) -> Iterator[FieldPath]:
-        for name, each in children_of(type).items():
-            yield (*parent, name)
-            yield from paths(each.type, (*parent, name))
-
-    def numbered(type: pa.DataType, parent: FieldPath) -> pa.DataType:
-        fields = children_of(type)
-        names = {name.lower() for name in fields}
-        for name, each in fields.items():
-            path = (*parent, name)
-            number = 1
-            while path not in known and nested_kind(type) == "struct" and ".".join(path) in taken:
-                number += 1
-                if f"{name}_{number}".lower() not in names:
-                    path = (*parent, f"{name}_{number}")
-            taken.add(".".join(path))
-            named = each if path[-1] == name else each.with_name(path[-1])
-            fields[name] = named.with_type(numbered(each.type, path))
-        return with_children(type, fields) if fields else type
-
-    known = set(paths(as_struct(stored), ()))
-    own = as_struct(pa.schema(state.columns.with_plain_types()))
-    taken = set(map(".".join, known))
-    return _with_names(state, own, numbered(own, ()))
-
-
-def _with_names(state: State, own: pa.DataType, named: pa.DataType) -> State:
+def with_names(state: State, own: pa.DataType, named: pa.DataType) -> State:
     """Gives the columns of a state, whose type is `own`, the names in `named`."""
     if named == own:
         return state

@@ -2,53 +2,61 @@
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from contextlib import suppress
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from headwater.lake._formats.shared.nested_types import (
-    as_struct,
-    leaves,
-)
+from headwater.lake._formats.shared.arrow import table_schema
+from headwater.lake._formats.shared.nested_types import as_struct, leaves
 from headwater.lake._formats.shared.schema import SharedSchema
 from headwater.lake._messages import listed
-from headwater.lake._tables.arrow import table_schema
-from headwater.lake._tables.table import DataFile, Table
+from headwater.lake._tables.files import DataFile, Storage
+from headwater.lake._tables.table import Table
 
 
 class SharedTable(Table):
-    schema: SharedSchema
+    _foreign: _ForeignValues | None = None
 
-    def __init__(self, name: str) -> None:
-        self.name = name
-        self.schema = SharedSchema.of(name)
-        # The results of `_foreign_column` for the current columns, by the path of the file.
-        self._foreign_columns: dict[str, str | None] = {}
-
-    def _set_schema(self, new: SharedSchema) -> None:
-        old = self.schema
-        has_same_columns = new.state and old.state and new.state.columns == old.state.columns
-        if not (has_same_columns and new.columns.equals(old.columns, check_metadata=True)):
-            self._foreign_columns = {}
-        self.schema = new
+    @property
+    @abstractmethod
+    def schema(self) -> SharedSchema: ...
 
     def why_not_replaceable(self, file: DataFile) -> str | None:
         if file.obstacle:
-            return file.obstacle
-        if file.path not in self._foreign_columns:
-            # The reader of the rows reports a missing or damaged file.
-            with suppress(FileNotFoundError, pa.ArrowInvalid), self.storage.open(file) as source:
-                self._foreign_columns[file.path] = self._foreign_column(pq.read_metadata(source))
-        column = self._foreign_columns.get(file.path)
-        return f"it has values in `{column}`, a column that another program has added or changed" if column else None
+            return file.obstacle.reason
+        if not (self._foreign and self._foreign.applies_to(self.schema)):
+            self._foreign = _ForeignValues(self.schema)
+        columns = self._foreign.columns_in(file, self.storage)
+        return f"it has values in `{columns}`, a column that another program has added or changed" if columns else None
 
-    def _foreign_column(self, footer: pq.FileMetaData) -> str | None:
-        """Returns the fields whose values a copy would lose or misplace, because the export reads files by name."""
-        assert self.state is not None
-        own = {path for path, _ in leaves(as_struct(table_schema(self.state)))}
-        stored = dict(leaves(as_struct(self.schema.columns)))
-        added = self.state.partitioning.added_columns
+
+class _ForeignValues:
+    """Finds the fields whose values a copy of a file would lose or misplace, because the export reads files by name."""
+
+    def __init__(self, schema: SharedSchema) -> None:
+        assert schema.state is not None
+        self._state = schema.state
+        self._columns = schema.columns
+        # The results by the path of the file. Each one takes a read of its footer.
+        self._known: dict[str, str] = {}
+
+    def applies_to(self, schema: SharedSchema) -> bool:
+        has_same_fields = schema.state is not None and schema.state.columns == self._state.columns
+        return has_same_fields and schema.columns.equals(self._columns, check_metadata=True)
+
+    def columns_in(self, file: DataFile, storage: Storage) -> str:
+        if file.path not in self._known:
+            # The reader of the rows reports a missing or damaged file.
+            with suppress(FileNotFoundError, pa.ArrowInvalid), storage.open(file) as source:
+                self._known[file.path] = self._search(pq.read_metadata(source))
+        return self._known.get(file.path, "")
+
+    def _search(self, footer: pq.FileMetaData) -> str:
+        own = {path for path, _ in leaves(as_struct(table_schema(self._state)))}
+        stored = dict(leaves(as_struct(self._columns)))
+        added = self._state.partitioning.added_columns
         by_id = {id: path for path, id in stored.items() if id}
         found = []
         for at, (path, id) in enumerate(leaves(as_struct(footer.schema.to_arrow_schema()))):
@@ -61,4 +69,4 @@ class SharedTable(Table):
             chunks = (footer.row_group(group).column(at) for group in range(footer.num_row_groups))
             if not all(chunk.is_stats_set and chunk.statistics.null_count == chunk.num_values for chunk in chunks):
                 found.append(".".join(in_table or path))
-        return listed(found) or None
+        return listed(found)

@@ -1,4 +1,4 @@
-"""What Iceberg and Delta need from pyarrow. A Parquet directory does not import this module."""
+"""The columns of a state and the bounds of a file, as the metadata of Iceberg and Delta needs them."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from headwater.lake._state.state import State
-from headwater.lake._tables.table import NewFile
+from headwater.lake._tables.files import NewFile
 
 
 def table_schema(state: State) -> pa.Schema:

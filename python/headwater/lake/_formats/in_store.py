@@ -1,4 +1,4 @@
-"""The data files of a table that has a store to itself."""
+"""What the tables with their own directory or prefix have in common. That excludes only those in a catalog."""
 
 from __future__ import annotations
 
@@ -6,9 +6,28 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import IO
 
+from headwater.lake._state.failure import Failure
 from headwater.lake._stores.file_names import is_own_data_path
-from headwater.lake._stores.store import Store
-from headwater.lake._tables.table import DataFile, Storage
+from headwater.lake._stores.store import ERROR_FILE, Store
+from headwater.lake._tables.files import DataFile, Storage
+from headwater.lake._tables.table import Table
+
+
+class TableInStore(Table):
+    def __init__(self, store: Store) -> None:
+        self.store = store
+        self.name = store.location
+        self.scratch = store.scratch
+
+    def failure(self) -> Failure | None:
+        content = self.store.read(ERROR_FILE)
+        return Failure.from_text(content.decode()) if content else None
+
+    def set_failure(self, failure: Failure | None) -> None:
+        if failure:
+            self.store.write(ERROR_FILE, failure.to_text().encode())
+        else:
+            self.store.delete(ERROR_FILE)
 
 
 class StoreStorage(Storage):

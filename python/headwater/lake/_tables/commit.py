@@ -1,0 +1,193 @@
+"""Collects the files of one commit, checks them, and commits them. `committing` is the entry."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from datetime import date
+from functools import cached_property
+from itertools import chain
+
+from headwater._headwater import TableRows
+from headwater.errors import HeadwaterError, MisuseError, StorageError
+from headwater.lake._errors import ConflictError
+from headwater.lake._state.dead_letters import Span
+from headwater.lake._state.state import Flaw, State
+from headwater.lake._stores.scratch import Scratch, scratch_directory
+from headwater.lake._tables.file_writer import Encoding, FileWriter, by_place
+from headwater.lake._tables.files import DataFile, NewFile, Place, replaced_files
+from headwater.lake._tables.folders import FolderValues, check_has_times, example_folder, show_their_types
+from headwater.lake._tables.stored_rows import Readers, for_table
+from headwater.lake._tables.table import EPOCH, Table
+
+FILE_BYTES_MAX = 256 << 20
+# Smaller files are merged. The current state has files of this size, because one changed row replaces its file.
+SMALL_BYTES_MAX = FILE_BYTES_MAX // 4
+# The most files by which a commit enlarges a table.
+NEW_FILES_MAX = 50_000
+
+
+@contextmanager
+def committing(table: Table, state: State, encoding: Encoding, first_day: date = date.min) -> Iterator[Commit]:
+    """Commits `state` and the files that the block writes, unless it raises."""
+    with scratch_directory(table.scratch) as scratch:
+        commit = Commit(table, state, scratch, encoding, first_day)
+        try:
+            with commit.readers:
+                yield commit
+            commit.finish()
+        except (OSError, StorageError):
+            if scratch.path.exists():
+                raise
+            # Someone has deleted the table, including the files of this commit.
+            raise ConflictError from None
+
+
+class Commit:
+    """The files of one commit."""
+
+    def __init__(self, table: Table, state: State, scratch: Scratch, encoding: Encoding, first_day: date) -> None:
+        self.readers = Readers(table)
+        self.files: list[NewFile] = []
+        # The files with rows that were changed or deleted.
+        self.removed: list[DataFile] = []
+        # The number of new rows that were left out, because their period ends before `first_day`.
+        self.expired_rows = 0
+        # The number of new rows with a bad key or value.
+        self.bad_rows = 0
+        # The records that went to the dead letters instead.
+        self.dead_letters: tuple[Span, ...] = ()
+        self._has_lookalikes = Flaw.LOOKALIKES in state.flaws
+        self._first_day = first_day
+        self._table = table
+        self._state = state
+        self._scratch = scratch
+        self._encoding = encoding
+        self._transaction = table.begin(state, deletes_replaced=state.has_keys)
+        self._columns = self._transaction.columns.with_plain_types()
+        self._file_columns = self._transaction.file_columns.with_plain_types()
+
+    def rewrite(self, files: Sequence[DataFile]) -> None:
+        """Replaces files of the same place with a single one that has the current columns."""
+        batches = chain.from_iterable(self.readers.columns(file, self._columns, self._state) for file in files)
+        # These rows usually have one place, so their row groups can stay open.
+        written = self._write(self._writer(), batches, file_bytes_max=None)
+        if not written:
+            # In a directory, a file without rows shows the types of the levels, which may have changed.
+            written = [self._writer().close(files[0].place) if self._table.lists_files else self._example_file()]
+        self.files += [replace(file, replaces=files) for file in written]
+
+    def append(self, batches: Iterable[TableRows]) -> None:
+        """Writes new rows to the files of their folders."""
+        writer = self._writer(interleaves=bool(self._transaction.partitioner.key_columns))
+        file_bytes_max = SMALL_BYTES_MAX if self._state.current else FILE_BYTES_MAX
+        self.files += self._write(writer, self._unexpired(batches), file_bytes_max)
+        if not (self.files or self._table.lists_files) and self._leaves_no_file():
+            # Readers of a directory need at least one file, even if it has no rows.
+            self.files.append(self._example_file())
+
+    def rebase(self, state: State) -> None:
+        """Continues with the version that the table has loaded since. It must have the same columns."""
+        self._state = state
+        self._transaction = self._table.begin(state, deletes_replaced=state.has_keys)
+
+    def finish(self) -> None:
+        """Commits the files that were written."""
+        if self._table.state is None:
+            check_has_times(self._state, [file.folder for file in self.files if file.rows])
+        gone = [*replaced_files(self.files), *self.removed]
+        _check_replaceable(self._table, gone)
+        if self._state.partitioning.levels and not self._table.lists_files:
+            staying = {*self._table.files()} - {*gone}
+            folders = {file.folder for file in staying} | {file.folder for file in self.files}
+            if folders and not show_their_types(self._state, folders):
+                self.files.append(self._example_file())
+        try:
+            self._transaction.commit(self.state_to_store(), self.files, self.removed)
+        except ConflictError:
+            with suppress(HeadwaterError, OSError):
+                self._discard()
+            raise
+
+    def _discard(self) -> None:
+        """Deletes the files of a rejected commit, which may have rows that the other writer has erased.
+
+        A repeated request can be rejected by its own first attempt, so the files that the table now lists stay.
+        """
+        if uploads := self._transaction.uploads:
+            self._table.refresh()
+            self._table.storage.delete(uploads, keeping=self._table.entries())
+
+    def state_to_store(self) -> State:
+        """Returns the state with the flaws of the new rows."""
+        state = self._state
+        if self.expired_rows:
+            state = state.with_flaw(Flaw.DELETED_ROWS)
+        if self.bad_rows:
+            state = state.with_flaw(Flaw.BAD_ROWS)
+        state = state.with_dead_letters(self.dead_letters)
+        if self._has_lookalikes:
+            state = state.with_flaw(Flaw.LOOKALIKES)
+        return state
+
+    def _unexpired(self, batches: Iterable[TableRows]) -> Iterator[TableRows]:
+        """Counts new rows, and yields those that have not expired, with the columns for their folders."""
+        level = self._state.partitioning.time_level
+        for rows in batches:
+            kept = rows
+            if level and self._first_day > date.min:
+                kept = rows.since(level.source, (level.start_of_period(self._first_day) - EPOCH).days)
+                self.expired_rows += len(rows) - len(kept)
+            self.bad_rows += kept.count_bad()
+            self._has_lookalikes = self._has_lookalikes or kept.has_lookalikes()
+            if kept:
+                yield for_table(kept, self._state, self._columns)
+
+    def _leaves_no_file(self) -> bool:
+        if self.removed:
+            return len(self.removed) == len(self._table.files())
+        return not (self._table.state or self._state.partitioning.levels)
+
+    def _example_file(self) -> NewFile:
+        return self._writer().close(Place(example_folder(self._state)))
+
+    def _writer(self, *, interleaves: bool = False) -> FileWriter:
+        return FileWriter(self._scratch, self._file_columns, self._encoding, interleaves=interleaves)
+
+    def _write(self, writer: FileWriter, batches: Iterable[TableRows], file_bytes_max: int | None) -> list[NewFile]:
+        partitioner = self._transaction.partitioner
+        for places, groups in by_place((rows.convert(self._columns) for rows in batches), partitioner):
+            if partitioner.key_columns:
+                self._check_places(places, writer)
+            for place, rows in zip(places, groups, strict=True):
+                writer.write(place, rows, file_bytes_max)
+        return writer.finish()
+
+    def _check_places(self, places: Sequence[Place], writer: FileWriter) -> None:
+        """Raises a `MisuseError` if the table cannot have these folders, before any of their rows is written."""
+        for place in places:
+            self._folder_values.add(place.folder)
+        added = sum(not file.replaces for file in self.files) + writer.count_with(places)
+        if added - len(self.removed) > NEW_FILES_MAX:
+            raise MisuseError(
+                f"the folders of `{self._table.name}` would get more than {NEW_FILES_MAX:,} new files in one commit",
+                hint="choose fewer columns or a longer unit in `partition_by`; if the records are in the order of "
+                "their folders, a lower `commit_records` also helps",
+                arguments={"partition_by": None, "commit_records": None},
+            )
+
+    @cached_property
+    def _folder_values(self) -> FolderValues:
+        return FolderValues(self._state, self._table)
+
+
+def _check_replaceable(table: Table, files: Sequence[DataFile]) -> None:
+    for file in files:
+        if reason := table.why_not_replaceable(file):
+            raise MisuseError(
+                f"cannot replace the file `{file.path}` of the table `{table.name}`: {reason}",
+                hint="move such values to another table and drop their column, or avoid a change of types with "
+                '`value_schema` and `bad_rows="column"`',
+                arguments={"value_schema": None, "bad_rows": "column"},
+            )
