@@ -12,7 +12,7 @@ import pyarrow.parquet as pq
 import pytest
 from headwater import lake
 from headwater.errors import CorruptRecordError
-from headwater.lake._records import feed
+from headwater.lake._commits import positions
 from support.lakes import Lake
 
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
@@ -103,7 +103,7 @@ def test_the_current_state_stops_too(directory: Lake) -> None:
 
 def test_a_table_of_an_earlier_format_keeps_its_rule(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as earlier:
-        earlier.setattr(feed, "Unchosen", type("Unchosen", (), {"BAD_ROWS": None}))
+        earlier.setattr(positions, "Unchosen", type("Unchosen", (), {"BAD_ROWS": None}))
         start_with(directory, 404, "timeout")
     footer = pq.read_metadata(next(Path(directory.to).rglob("table.parquet")))
     assert json.loads(footer.metadata[b"headwater.table"])["state"]["reading"]["on_bad_row"] is None

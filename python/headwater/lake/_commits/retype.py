@@ -13,13 +13,10 @@ from headwater.errors import MisuseError
 from headwater.lake._messages import listed, log
 from headwater.lake._records.bad_records import warn_about_bad_rows
 from headwater.lake._records.column_warnings import warn_about_mixed_meanings, warn_about_new_columns
-from headwater.lake._records.columns import (
-    ERROR_COLUMNS,
-    hidden_columns,
-    with_columns,
-    with_rules,
-)
-from headwater.lake._records.feed import Feed, types_of, with_ordering_columns
+from headwater.lake._records.columns import ERROR_COLUMNS, hidden_columns, with_columns, with_rules
+from headwater.lake._records.encoded_types import check_encoded_types
+from headwater.lake._records.inference import next_records, types_of, with_ordering_columns
+from headwater.lake._records.plans import Plans
 from headwater.lake._records.type_changes import becoming_text, changed_types
 from headwater.lake._state.rules import covers
 from headwater.lake._state.state import Flaw, State
@@ -32,7 +29,7 @@ from headwater.lake._tables.stored_rows import Readers, count_bad_rows
 from headwater.lake._tables.table import Table
 
 
-def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encoding: Encoding) -> None:
+def retype(table: Table, plans: Plans, state: State, ends: dict[int, int], encoding: Encoding) -> None:
     """Commits the types that hold the rows of a table, and the records from the offsets of `state` up to `ends`."""
     if not state.reading.is_decoded:
         raise MisuseError(
@@ -46,7 +43,7 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     bad_files = [file for file in files if count_bad_rows(table, file, state)]
     # Another exporter may have passed the ends.
     ends = {at: max(ends[at], offset) for at, offset in state.offsets.items()}
-    after, retyping = _plan(table, feed, state, ends, bad_files)
+    after, retyping = _plan(table, plans, state, ends, bad_files)
 
     # The next records can bring a new version of their schema.
     migration = Migration(state.schema.inference, after.schema.inference)
@@ -91,7 +88,7 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
 
 
 def _plan(
-    table: Table, feed: Feed, state: State, ends: dict[int, int], bad_files: list[DataFile]
+    table: Table, plans: Plans, state: State, ends: dict[int, int], bad_files: list[DataFile]
 ) -> tuple[State, Retyping]:
     """Returns the state whose types hold the rows of a table, its bad records and its next ones, and the conversion."""
     # These columns only widen as in any export, unless their type is chosen. With another type, a source of folders
@@ -102,14 +99,14 @@ def _plan(
     kept += hashed
     record_columns = [*ERROR_COLUMNS, state.record.headers]
     while True:
-        records = feed.next_records(state, ends, bad_rows="column", on_data_loss="warn")
+        records = next_records(plans, state, ends)
         records = records.for_table(state.schema.inference, state.fields, kept, state.fixed_fields)
         inferring = waiting("the inference of the columns, which reads all bad rows", after=6 * SLOW_SECONDS)
         with inferring, Readers(table) as readers:
             bad_rows = (rows for file in bad_files for rows in readers.fields(file, state, record_columns))
             records = with_ordering_columns(records.with_bad_rows(bad_rows), state)
-            found = types_of(records, state, has_offsets=False)
-            feed.check_encoded_types(state, ends, found)
+            found = types_of(records, state)
+            check_encoded_types(plans, state, ends, found.inference)
         retyping = records.retyping(
             state.fields.without(hashed), [*hidden_columns(state, found), *hashed], state.has_keys
         )

@@ -12,8 +12,9 @@ from dataclasses import replace
 from datetime import date
 from typing import assert_never
 
-from headwater._clients.types import Offsets
+from headwater._clients.types import ClusterOrFiles, Offsets
 from headwater._headwater import pinned
+from headwater._process import user_warnings
 from headwater._runtime.checkpoints import warn_of_loss
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
@@ -21,6 +22,7 @@ from headwater.errors import HeadwaterError, MisuseError
 from headwater.lake._commits import checks, decision
 from headwater.lake._commits.failures import note_failure
 from headwater.lake._commits.merge import merge_files
+from headwater.lake._commits.positions import RunBounds, end_offsets, ends_at_same_time, resolve_bounds
 from headwater.lake._commits.retention import Expiry, prune
 from headwater.lake._commits.retype import retype
 from headwater.lake._commits.writer import Writer
@@ -29,20 +31,24 @@ from headwater.lake._formats.detection import open_table
 from headwater.lake._messages import log
 from headwater.lake._options import Settings, WriteOptions
 from headwater.lake._progress import Progress
-from headwater.lake._records.feed import Feed
+from headwater.lake._records.bad_records import Destination
+from headwater.lake._records.feed import NEW_TABLE_HINT, Feed
 from headwater.lake._records.plans import Plans, ends_of, pin
 from headwater.lake._rules.options import rules_of_topic
-from headwater.lake._state.partitioning import Level, Partitioning
 from headwater.lake._state.reading import Reading
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import SLOW_SECONDS, storage_errors
 from headwater.lake._tables.table import Table
 
 COMMIT_RECORDS = 2_000_000
+_OVERWRITE_HINT = "to delete the old rows instead, export this topic with `overwrite=True`"
 
 
 class Transfer:
-    """One run of an export, for one topic.
+    """One run of an export, for one topic. One thread at a time calls it.
+
+    Each `catch_up` is a round. The first one resolves the bounds of the run. Every step loads the table again, so only
+    the progress and what must happen once per run, such as `overwrite`, carry over to the next round.
 
     Args:
         send_dead_letters: gets the bad records before the commit that skips them.
@@ -62,14 +68,10 @@ class Transfer:
         self.hold: str | None = None
         self.settings = settings
         self._on_commit = on_commit
-        rules, filter = rules_of_topic(settings.rules, topic)
-        read = replace(settings.read, filter=filter)
-        self._plans = Plans(topic, settings.cluster, read, settings.schemas, keeps_mixed=settings.is_one_of_many)
-        self._plans.given = replace(self._plans.given, has_originals=settings.write.original_values, rules=rules)
-        self._feed = Feed(
-            self._plans, is_export=True, has_dead_letters=send_dead_letters is not None, warn_of_loss=warn_of_loss
-        )
-        self._writer = Writer(self._feed, settings, send_dead_letters)
+        self._warn_of_loss = warn_of_loss
+        self._bad_records = Destination.DEAD_LETTERS if send_dead_letters else Destination.TABLE
+        self._feed = self._new_feed(settings.cluster, NEW_TABLE_HINT)
+        self._writer = Writer(settings, send_dead_letters)
         write = settings.write
         self._course = decision.Course(
             records_max=int(write.commit_records or COMMIT_RECORDS),
@@ -78,10 +80,8 @@ class Transfer:
         )
         self._must_overwrite = write.overwrite
         self._table: Table | None = None
-        # The state of a new table. It is looked up once, because positions such as "latest" move.
-        self._initial_state: State | None = None
-        # The offsets of `end`.
-        self._ends: dict[int, int] = {}
+        # None until the first round has resolved them.
+        self._bounds: RunBounds | None = None
         # As of the last load: the state from which the next commit continues, and the gap that the user has accepted.
         self._state: State
         self._accepted_gap: str | None
@@ -91,6 +91,24 @@ class Transfer:
         self._has_merged = False
         self._has_caught_up = False
         self._may_have_failure = True
+
+    def _new_feed(self, cluster: ClusterOrFiles, restart_hint: str) -> Feed:
+        settings = self.settings
+        rules, filter = rules_of_topic(settings.rules, self.topic)
+        plans = Plans(
+            self.topic,
+            cluster,
+            replace(settings.read, filter=filter),
+            settings.schemas,
+            keeps_mixed=settings.is_one_of_many,
+            rules=rules,
+            has_originals=settings.write.original_values,
+        )
+        return Feed(plans, self._bad_records, self._warn_of_loss, restart_hint)
+
+    @property
+    def _plans(self) -> Plans:
+        return self._feed.plans
 
     def next_options(self) -> WriteOptions:
         """Returns the options of the exporter's next run, which must not overwrite or retype the table again."""
@@ -217,7 +235,7 @@ class Transfer:
             case decision.Load():
                 return self._begin_round(table) if step.is_first else self._load(table)
             case decision.FindCut():
-                return decision.CutFound(self._plans.ends_at_same_time(self._state, step.goal, step.records_max))
+                return decision.CutFound(ends_at_same_time(self._plans, self._state, step.goal, step.records_max))
             case decision.Write() | decision.Retype():
                 return self._attempt(table, step)
             case decision.Fail():
@@ -231,9 +249,10 @@ class Transfer:
         sleep(0)
         try:
             if isinstance(step, decision.Retype):
-                retype(table, self._feed, self._state, step.ends, self.settings.encoding)
+                retype(table, self._plans, self._state, step.ends, self.settings.encoding)
                 return decision.Retyped()
-            self._writer.commit(table, self._state, step, self._expiry.first_day or date.min, self.open().name)
+            first_day = self._expiry.first_day or date.min
+            self._writer.commit(self._feed, table, self._state, step, first_day=first_day, location=self.open().name)
             self._on_commit()
             return decision.Committed()
         except TooManyChangesError as error:
@@ -248,10 +267,9 @@ class Transfer:
     def _begin_round(self, table: Table) -> decision.Loaded:
         """Loads the table, and does what a round only needs once."""
         settings = self.settings
-        if self._initial_state is None:
-            self._initial_state = self._begin_run(table)
-        if self._initial_state.current:
-            checks.check_current_state(table, self._initial_state, settings)
+        self._bounds = self._bounds or self._begin_run(table)
+        if self._bounds.initial.current:
+            checks.check_current_state(table, self._bounds.initial, settings)
         loaded = self._load(table, checks_compaction=True)
         state = self._state
         if settings.retention_seconds is not None:
@@ -263,35 +281,34 @@ class Transfer:
             self._expiry.update(settings.retention_seconds, time_of_source)
         return loaded
 
-    def _begin_run(self, table: Table) -> State:
-        """Resolves the positions of the run, and returns the state of a new table."""
+    def _begin_run(self, table: Table) -> RunBounds:
         settings = self.settings
-        stored = table.state
         is_following = self._course.is_following
+        restart_hint = _OVERWRITE_HINT if table.can_overwrite and not is_following else NEW_TABLE_HINT
         # All plans of a run read the same snapshot of a backup.
-        self._plans.cluster = pinned(settings.cluster, settings.read.storage_options)
-        if table.can_overwrite and not is_following:
-            self._feed.restart_hint = "to delete the old rows instead, export this topic with `overwrite=True`"
-        partitioning = settings.partitioning
-        if stored and not partitioning.levels:
-            partitioning = Partitioning(tuple(Level(each.source, each.unit) for each in stored.partitioning.levels))
-        first, ends = self._feed.begin(stored, partitioning, is_following=is_following)
-        self._ends = {} if settings.read.end is None else ends
-        return first
+        self._feed = self._new_feed(pinned(settings.cluster, settings.read.storage_options), restart_hint)
+        bounds = resolve_bounds(self._feed, table.state, settings.partitioning)
+        # An export that follows gets the records of open transactions later.
+        for shortfall in () if is_following else bounds.shortfalls:
+            user_warnings.warn(shortfall)
+        return bounds
 
     def _load(self, table: Table, *, checks_compaction: bool = False) -> decision.Loaded:
-        assert self._initial_state is not None
+        assert self._bounds is not None
+        initial, run_ends, _ = self._bounds
         table.refresh()
         table.recover()
         stored = table.state
-        state = stored or self._initial_state
-        checks.check_same_rows(state, self._initial_state, self.settings.partitioning)
-        state, ends = self._feed.resume(state, table.gap, self._wanted, checks_compaction=checks_compaction)
+        state = stored or initial
+        checks.check_same_rows(state, initial, self.settings.partitioning)
+        state, ends = self._feed.resume(
+            state, table.gap, lambda at: range(run_ends.get(at, sys.maxsize)), checks_compaction=checks_compaction
+        )
         self._state = state = replace(state, group=self.hold or state.group)
         self._accepted_gap = table.gap
         lag = sum(max(end - state.offsets[partition], 0) for partition, end in ends.items())
-        end_offsets = self._feed.end_offsets(state)
-        self._writer.progress = replace(self.progress, lag=lag, end_offsets=end_offsets, uncommitted=0)
+        table_ends = end_offsets(self._plans, state)
+        self._writer.progress = replace(self.progress, lag=lag, end_offsets=table_ends, uncommitted=0)
         return decision.Loaded(
             offsets=state.offsets,
             ends=ends,
@@ -300,9 +317,6 @@ class Transfer:
             is_new_and_local=stored is None and table.scratch is not None,
             cuts_by_time=state.has_keys,
         )
-
-    def _wanted(self, partition: int) -> range:
-        return range(self._ends.get(partition, sys.maxsize))
 
     def _report_unstored(self, table: Table) -> None:
         """Reports what a run has not stored, because it had no records to commit.

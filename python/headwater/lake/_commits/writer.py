@@ -8,9 +8,12 @@ from datetime import date
 from itertools import starmap
 from typing import Any
 
+from headwater._clients.types import Offsets
 from headwater._headwater import ExportPlan, Migration, TableRows
+from headwater._runtime.checkpoints import describe_expired_keys
 from headwater._runtime.dead_letters import BadRecord
 from headwater.lake._commits import checks, decision
+from headwater.lake._commits.positions import end_offsets
 from headwater.lake._messages import listed, log, warn
 from headwater.lake._options import Settings
 from headwater.lake._progress import Progress
@@ -31,11 +34,8 @@ from headwater.lake._tables.table import Table
 class Writer:
     """`send_dead_letters` gets the bad records before the commit that skips them."""
 
-    def __init__(
-        self, feed: Feed, settings: Settings, send_dead_letters: Callable[[list[BadRecord]], object] | None
-    ) -> None:
+    def __init__(self, settings: Settings, send_dead_letters: Callable[[list[BadRecord]], object] | None) -> None:
         self.progress = Progress()
-        self._feed = feed
         self._settings = settings
         self._send_dead_letters = send_dead_letters
         # The dead letters of the current commit.
@@ -43,10 +43,12 @@ class Writer:
         self._has_reported_dead_letters = False
         self._has_reported_bytes = False
 
-    def commit(self, table: Table, before: State, step: decision.Write, first_day: date, location: str) -> None:
+    def commit(
+        self, feed: Feed, table: Table, before: State, step: decision.Write, *, first_day: date, location: str
+    ) -> None:
         """Leaves out the rows before `first_day`. `location` is where readers will find the table."""
-        records, after = self._feed.read_next(table, before, step.ends)
-        self._check_commit(table, records, before, after)
+        records, after = feed.read_next(table, before, step.ends)
+        self._check_commit(feed, table, records, before, after)
         changed = _changed_columns(before, after)
         outdated = _outdated_files(table, before, after, changed)
         if changed and table.state:
@@ -56,7 +58,7 @@ class Writer:
 
         self._dead_letters = ()
         encoding = self._settings.encoding
-        has_dead_letters = self._feed.has_dead_letters
+        has_dead_letters = self._send_dead_letters is not None
         if after.current:
             # Only the current state needs pyarrow.
             from headwater.lake._commits.current import Upsert, changes_of
@@ -74,7 +76,7 @@ class Writer:
                 batches = _batches(records, with_records=has_dead_letters or bool(after.reading.rules))
                 commit.append(self._good_rows(batches, records, after))
                 commit.dead_letters = self._dead_letters
-        self._count(commit, before, after)
+        self._count(commit, before, after, end_offsets(feed.plans, after))
 
         warn_about_misfits(after, records, commit.bad_rows)
         if table.lists_files and outdated and (dropped := _dropped_fields(before, after)):
@@ -88,7 +90,7 @@ class Writer:
                 arguments={"retention": None},
             )
 
-    def _check_commit(self, table: Table, records: ExportPlan, before: State, after: State) -> None:
+    def _check_commit(self, feed: Feed, table: Table, records: ExportPlan, before: State, after: State) -> None:
         """Stops a commit that the table cannot take, and warns of what the user may not expect."""
         if after.reading.rules:
             # Only rules need pyarrow.
@@ -104,16 +106,17 @@ class Writer:
         if not table.state:
             if self._settings.retention_seconds is not None:
                 checks.check_has_periods(table, after)
-            self._feed.warn_of_late_start(before)
+            if before.has_keys and feed.plans.starts_at_earliest and any(before.offsets.values()):
+                feed.warn_of_loss(describe_expired_keys(before.topic))
         elif table.state.reading.has_had_rows and not (before.reading.value_format or self._has_reported_bytes):
-            self._has_reported_bytes = warn_if_decodable(self._feed.plans, before, after.offsets)
+            self._has_reported_bytes = warn_if_decodable(feed.plans, before, after.offsets)
         # Bytes are never bad, unless a record needs a key.
         can_be_bad = after.reading.is_decoded or after.has_keys
         if self._send_dead_letters and not (can_be_bad or self._has_reported_dead_letters):
             self._has_reported_dead_letters = True
             warn("`dead_letters` has no effect, because the table has bytes", arguments={"dead_letters": None})
 
-    def _count(self, commit: Commit, before: State, after: State) -> None:
+    def _count(self, commit: Commit, before: State, after: State, ends: Offsets) -> None:
         added = [file for file in commit.files if not file.replaces]
         advance = sum(after.offsets.values()) - sum(before.offsets.values())
         done = self.progress
@@ -125,7 +128,7 @@ class Writer:
             files=done.files + len(added),
             bytes_written=done.bytes_written + sum(file.size for file in added),
             lag=max((done.lag or 0) - advance, 0),
-            end_offsets=self._feed.end_offsets(after),
+            end_offsets=ends,
             uncommitted=0,
         )
 
@@ -140,7 +143,7 @@ class Writer:
             if rows is None:
                 return
             if rules:
-                rows = with_leaks_marked(rows, state, has_dead_letters=self._feed.has_dead_letters)
+                rows = with_leaks_marked(rows, state, has_dead_letters=self._send_dead_letters is not None)
             bad: list[Any] = []
             if self._send_dead_letters:
                 places = rows.places_of_bad()

@@ -1,6 +1,10 @@
-"""How the records of a topic become rows of a table. Exports and queries with `lake=` share it, and it writes nothing.
+"""Turns the records of a topic into the rows of a table. It writes nothing, so exports and queries share it.
 
-plans ─► recognition ─► feed ─► the types of the new records ─► columns ─► the next state, or a stop
+`feed.py` is the entry. Each step takes a `State` and returns a new one, which an export stores with its commit:
 
-`bad_records` and `encoded_types` word such stops, and `column_warnings` the changes that go ahead.
+    Feed.resume     state ─► report lost records ─► recognition: the formats ─► state, end offsets
+    Feed.read_next  state, end offsets ─► inference: the types ─► columns: the next schema ─► records, state
+
+`plans.py` creates all requests to the engine, and `type_changes.py` compares two schemas. The other modules explain a
+result to the user: `bad_records.py` and `encoded_types.py` with errors, `column_warnings.py` with warnings.
 """

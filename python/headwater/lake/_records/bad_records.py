@@ -1,16 +1,21 @@
-"""Stops at a bad record that the user has not accepted, warns of the others, and names the choices."""
+"""Decides what happens to a bad record, and tells the user the choices.
+
+A record is bad if it cannot be decoded, or if it is a *misfit*: it has a value that fits no type of its column. By
+default, a table stores an undecodable record as a row of nulls with its raw bytes, and stops at a misfit.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from enum import Enum, auto
 
 from headwater._headwater import ExportPlan, Inference, TableColumns
-from headwater.errors import CorruptRecordError
+from headwater.errors import CorruptRecordError, MisuseError
 from headwater.lake._messages import quoted, warn
 from headwater.lake._records.columns import ERROR_COLUMNS
 from headwater.lake._records.plans import fetching
-from headwater.lake._state.reading import Unchosen
+from headwater.lake._state.reading import Reading, Unchosen
 from headwater.lake._state.state import State
 
 # What precedes the value in the reason of a bad row.
@@ -21,15 +26,41 @@ _RETYPE_HINT = (
     "a record that cannot be decoded, such as a JSON array in a table of objects, stays bad"
 )
 _NEW_TABLE_HINT = "the current state keeps the type of its keys, so export to a new table"
-# If the top-level keys are data, no other type helps.
+# For objects whose top-level keys are data, such as ids.
 _DATA_KEYS_HINT = (
     "; fields beyond the limit of 4,096 get no column, so name the real fields in `value_schema`, and add `__value` to "
     "`columns` for the others"
 )
 
 
+class Destination(Enum):
+    """Where a bad record goes if it is not an error."""
+
+    QUERY = auto()
+    TABLE = auto()
+    DEAD_LETTERS = auto()
+
+
+def bad_rows_option(destination: Destination, reading: Reading, given: Reading) -> str | Unchosen | None:
+    """Returns the engine's `bad_rows` for a table with this `reading`, in a run with the `given` options."""
+    match destination:
+        case Destination.QUERY:
+            # A table with rules has no error column, so a row of nulls would be unexplained. The query must ask for it.
+            return "fail" if reading.rules and given.bad_rows != "column" else reading.bad_rows
+        case Destination.TABLE:
+            # The raw bytes of the record would have the fields that the table leaves out.
+            return "fail" if reading.leaves_out_fields else reading.bad_rows
+        case Destination.DEAD_LETTERS:
+            if selected := set(ERROR_COLUMNS).intersection(reading.columns or ()):
+                problem = f"`dead_letters` replaces the column `{min(selected)}`"
+                raise MisuseError(problem, arguments={"dead_letters": None})
+            # The writer finds dead letters by their error column. Undecoded values have no such column, so a record
+            # that the filter cannot read would be stored.
+            return "fail" if reading.filter and not reading.has_fields else "column"
+
+
 def check_fits(records: ExportPlan, state: State) -> None:
-    """Raises a `CorruptRecordError` if a value does not fit its column, and the table only keeps undecodable ones."""
+    """Raises a `CorruptRecordError` at the first misfit, unless the user has accepted misfits."""
     if problem := first_misfit(records, state):
         raise _error(problem, records, state)
 
@@ -60,11 +91,11 @@ def naming_choices(records: ExportPlan, state: State) -> Iterator[None]:
         with naming_filter_choices(state):
             yield
     except CorruptRecordError as error:
-        # A damaged batch names no argument, and the current state and the filter have their own choices.
+        # No option helps with a damaged batch. Errors of the current state and of the filter already have their hints.
         if not error.arguments or {"current_state", "filter"} & {*error.arguments}:
             raise
         own = _error(error.message, records, state)
-        # The decoder may suggest another format, schema or registry, before it names the choices of a scan.
+        # Keep the decoder's advice on formats and schemas. Cut off its last clause, which only applies to scans.
         advice = error.hint or ""
         if "bad_rows" in error.arguments:
             advice = advice.rpartition("; ")[0]
@@ -88,23 +119,16 @@ def naming_filter_choices(state: State) -> Iterator[None]:
 
 
 def without_values(problem: str) -> str:
+    """Cuts off the value that the reason of a bad record quotes."""
     return problem.partition(_BEFORE_VALUE)[0]
 
 
 def _error(problem: str, records: ExportPlan, state: State) -> CorruptRecordError:
-    misfits = records.inference.misfits if records.inference else []
-    schema = "the new type in `value_schema`"
-    has_bad_keys = any(name.startswith(state.record.key) for name in misfits)
-    if has_bad_keys:
-        schema = "the new type in `key_schema`"
-    elif misfits and state.reading.value_schema is None and (fields := _as_text(misfits, state.fields.types())):
-        schema = f'`value_schema="{fields}"`'
-    change = f"one export with `retype=True` and {schema} changes the type of the column"
-    if has_bad_keys and state.current:
-        change = _NEW_TABLE_HINT
+    """Returns the error for a bad record. Its hint offers another type, dead letters, and a row of nulls."""
+    change = _type_change_hint(records.inference.misfits if records.inference else [], state)
     keep = '`bad_rows="column"` stores null, and keeps the record in `__value_raw`'
     if state.reading.leaves_out_fields:
-        # The value may be an object with other fields.
+        # The quoted value may be an object with fields that the table leaves out.
         problem = without_values(problem)
         keep = (
             '`bad_rows="column"` needs `__value_raw` or `__key_raw` in `columns`, which store the fields that you have '
@@ -116,10 +140,22 @@ def _error(problem: str, records: ExportPlan, state: State) -> CorruptRecordErro
     return CorruptRecordError(problem, hint=hint, arguments=_ARGUMENTS)
 
 
+def _type_change_hint(misfits: Sequence[str], state: State) -> str:
+    schema = "the new type in `value_schema`"
+    if any(name.startswith(state.record.key) for name in misfits):
+        if state.has_keys:
+            return _NEW_TABLE_HINT
+        schema = "the new type in `key_schema`"
+    elif misfits and state.reading.value_schema is None and (fields := _as_text(misfits, state.fields.types())):
+        schema = f'`value_schema="{fields}"`'
+    return f"one export with `retype=True` and {schema} changes the type of the column"
+
+
 def _as_text(paths: Sequence[str], types: Mapping[tuple[str, ...], str], parent: tuple[str, ...] = ()) -> str | None:
     """Returns a partial schema in which the fields with these paths are text; None if one is inside a list or a map."""
     inner: dict[str, list[str]] = {}
     for path in paths:
+        # The name of a field can itself have a dot.
         name, _, rest = (path, "", "") if (*parent, path) in types else path.partition(".")
         inner.setdefault(name, []).append(rest)
     fields = []

@@ -37,7 +37,7 @@ def warn_about_mixed_meanings(before: State, after: State, found: RecordTypes) -
 
 
 def warn_about_new_columns(stored: State | None, before: State, after: State) -> None:
-    """Reports a commit from `before` to `after`. Unlike `before`, `stored` still has the options of the last export."""
+    """Warns of the columns that a commit adds. `before` is the `stored` state with the options of this run."""
     _warn_about_new_names(before, after)
     _warn_about_json(before, after)
     if stored and stored.reading.has_had_rows:
@@ -53,7 +53,7 @@ def _warn_about_added_columns(stored: State, after: State) -> None:
     has_same_options = old.columns == after.reading.columns and old.value_schema == after.reading.value_schema
     if has_all_fields or has_same_options:
         return
-    # These columns are right in earlier rows too: those had no errors, and a second record type fills their `__type`.
+    # No warning for these: null is the right error of an earlier row, and the rewrite fills in its `__type`.
     complete = [*VALUE_ERRORS, *KEY_ERRORS]
     if len(after.schema.record_types) > 1:
         complete.append("__type")

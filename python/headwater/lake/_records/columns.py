@@ -2,8 +2,8 @@
 
     state ─► `columns_to_read` ─► the engine infers ─► `RecordTypes` ─► `next_columns` ─► the next state, or an error
 
-The engine only gives a stored column a type that keeps its values; see `types/widening.rs` in `headwater-arrow`. Two
-further limits only show once the new types are known. If `restricted` finds one, the records are inferred once more.
+The engine only widens a stored column to a type that keeps its values; see `types/widening.rs` in `headwater-arrow`.
+`restricted` adds two limits that depend on the new types. If one applies, the caller infers the records once more.
 """
 
 from __future__ import annotations
@@ -35,14 +35,14 @@ class RecordTypes:
     # Those of `key` and `headers` that no record has, if the table `adapts_to_records`.
     unused: Sequence[str]
     has_decoded_keys: bool
-    # Whether there are records. Aborted transactions have offsets, but none.
-    has_rows: bool
+    # Whether the table gets rows. The offsets of an aborted transaction bring none.
+    has_rows: bool = False
     # The type of the first values, if `inference` does not have it.
     record_type: str | None = None
 
 
 def columns_to_read(state: State) -> list[str]:
-    """Returns the chosen columns, and those with which the records can be applied to a table."""
+    """Returns the columns that the user has chosen, and those that the export itself needs."""
     record = state.record
     columns = _default_columns(state) if state.reading.columns is None else _chosen_columns(state)
     columns += state.reading.original_columns
@@ -50,7 +50,7 @@ def columns_to_read(state: State) -> list[str]:
     if state.has_keys:
         columns += [*identity, record.timestamp, ACTION]
     elif state.reading.has_fields and (state.reading.columns is None or {*identity} <= {*columns}):
-        # In decoded rows, only `ACTION` marks a deletion. It is only useful beside the columns that identify a change.
+        # `ACTION` marks deletions, so that a query can compute the current state. That also needs the `identity`.
         columns.append(ACTION)
     return list(dict.fromkeys(columns))
 
@@ -88,16 +88,17 @@ def hidden_columns(state: State, found: RecordTypes) -> list[str]:
     return [*unused, ACTION, TOMBSTONE] if state.has_keys else unused
 
 
-def next_columns(state: State, table: TableSchema, found: RecordTypes, *, stores_bad_rows: bool) -> State:
+def next_columns(state: State, table: TableSchema, found: RecordTypes) -> State:
     """Returns the state whose columns hold the rows of a table and new records, or raises a `MisuseError`."""
     if not state.reading.has_had_rows:
+        # The columns of a table without rows are only guesses.
         state = state.with_schema(columns=TableColumns(), original_columns=None, inference=None, time_types={})
         state = state.with_reading(has_had_rows=found.has_rows)
     rules = state.reading.rules
     if rules:
         state = without_fields(state, [names for names, _ in field_names(state.fields) if rules.drops(".".join(names))])
-    stores_bad_rows = stores_bad_rows and not rules
-    hidden = [*hidden_columns(state, found), *(() if stores_bad_rows else ERROR_COLUMNS)]
+    # The raw bytes of a bad record would have the fields that the rules remove.
+    hidden = [*hidden_columns(state, found), *(ERROR_COLUMNS if rules else ())]
     migrated = Migration(state.schema.inference, _inference_after(state, found)).columns(state.fields)
     fields = migrated.widen(with_rules(found.columns.without(hidden), rules, state.fields))
     if found.has_rows and "__type" not in fields.names:
@@ -119,7 +120,7 @@ def with_columns(state: State, table: TableSchema, found: RecordTypes, fields: T
 
 
 def restricted(state: State, after: State, table: TableSchema, found: RecordTypes, inexact: Sequence[str]) -> State:
-    """Returns `state` with the limits that `after` has not kept.
+    """Returns `state` with the limits that the types of `after` turn out to need; an equal state if they need none.
 
     A JSON field gets the type of a column that another program has added for it. The `inexact` columns keep their
     types, because the new ones would round a stored number.
@@ -162,12 +163,14 @@ def without_fields(state: State, paths: Collection[tuple[str, ...]]) -> State:
 
 
 def _inference_after(state: State, found: RecordTypes) -> Inference | None:
+    """Returns the inference that the table stores, which only describes the fields that it may have."""
     inference = found.inference or state.schema.inference
     if inference is None:
         return None
     inference = inference.without_counts()
     if rules := state.reading.rules:
-        # A hash is text whatever its value was, and the names inside a dropped field can be data.
+        # Forget these fields: a hash is always text, and the keys inside a dropped object can be personal data.
+        # A dot in a rule can separate two names, or be part of one.
         paths = [*([path] for path in rules.paths), *(path.split(".") for path in rules.paths)]
         inference = inference.without([*paths, *rules.new_addresses(found.columns, state.fields).values()])
     return inference.only_of(state.reading.columns or ()) if state.reading.selects_fields else inference

@@ -1,46 +1,47 @@
 """Stops a table that has stored the encoded form of a field, once the field's schema gives it a type.
 
-Kafka Connect writes a date as a number, and a decimal as base64. A table that has read its JSON Schema like any other
-has these forms, and typed values beside them would be null, or mean something else in the same column.
+Kafka Connect writes a date as a number, and a decimal as base64. A table stores these encodings if it has read the
+schema as a plain JSON Schema. Real dates and decimals in the same column would be null, or mean something else.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
 from typing import Any
 
 from headwater._display import notebook
-from headwater._headwater import ExportPlan, Inference
+from headwater._headwater import Inference
 from headwater.errors import MisuseError
 from headwater.lake._messages import quoted
+from headwater.lake._records.inference import next_records
+from headwater.lake._records.plans import Plans
 from headwater.lake._state.state import State
 
-# "Inferred types" in `export-format.md` describes this.
+# A type in the JSON of an `Inference`; see "Inferred types" in `export-format.md`.
 _Type = dict[str, Any]
 
 
-def check_encoded_types(state: State, found: Inference | None, on_their_own: Callable[[], ExportPlan]) -> None:
-    """Raises a `MisuseError` that names the `retype`. `found` has continued the table's inference with new records.
-
-    `on_their_own` returns these records without the table's types. It is only read if they change or miss a type.
-    """
+def check_encoded_types(plans: Plans, state: State, ends: dict[int, int], found: Inference | None) -> None:
+    """Raises a `MisuseError` that names the `retype`. `found` has the table's types and those of the new records."""
     if not (found and state.schema.inference and state.schema.inference.declared_parts):
         return
     stored = json.loads(state.schema.inference.to_text())
-    # Only Avro and Protobuf have families. They have their own rules for a new type.
+    # Only Avro and Protobuf schemas have `families`, and they never had these encodings.
     if all(subject.get("families") for subject in stored["schemas"].values()):
         return
     continued = json.loads(found.to_text())
-    parts = ("value_fields", "key_fields")
-    if not found.misfits and all(stored[part] == continued[part] for part in parts):
+    if not found.misfits and all(stored[part] == continued[part] for part in ("value_fields", "key_fields")):
         return
+    # A type has changed or does not fit. Infer the new records alone, to see which types their schemas declare.
     with notebook.quiet():
-        inference = on_their_own().inference
-    if inference is None:
-        return
-    new = json.loads(inference.to_text())
-    values, keys = (_members(stored[part], new[part]) for part in parts)
+        alone = next_records(plans, state, ends).inference
+    if alone:
+        _check_same_meaning(state, stored, json.loads(alone.to_text()))
+
+
+def _check_same_meaning(state: State, stored: dict[str, list[_Type]], new: dict[str, list[_Type]]) -> None:
+    values = _members(stored["value_fields"], new["value_fields"])
+    keys = _members(stored["key_fields"], new["key_fields"])
     if not (values or keys):
         return
     choices = [f'`value_schema="{_listed(values)}, ..."`'] if values else []
@@ -60,6 +61,7 @@ def check_encoded_types(state: State, found: Inference | None, on_their_own: Cal
 
 
 def _members(stored: list[_Type], new: list[_Type]) -> dict[str, str]:
+    """Returns the `_common_type` of each field that needs one."""
     by_name = {each["name"]: each for each in new}
     types = {each["name"]: _common_type(each, by_name[each["name"]]) for each in stored if each["name"] in by_name}
     return {name: type for name, type in types.items() if type}

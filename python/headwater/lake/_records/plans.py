@@ -1,29 +1,27 @@
-"""Asks the engine about the topic of a table."""
+"""Creates the plans with which the engine reads a topic. A plan is lazy, and keeps the offsets of its first use."""
 
 from __future__ import annotations
 
 from contextlib import AbstractContextManager
 from dataclasses import replace
-from typing import Any
+from typing import Any, Final
 
 from headwater._clients.read_options import ReadOptions
 from headwater._clients.types import ClusterOrFiles, Offsets
 from headwater._headwater import ExportPlan, Plan, SchemaCache, has_registry_url, is_backup
 from headwater._runtime.waits import waiting
 from headwater.lake._state.reading import Reading
-from headwater.lake._state.state import State
+from headwater.lake._state.rules import Rules
 from headwater.lake._stores.store import SLOW_SECONDS
-
-# No real record has a later timestamp: the year 2109, in ms.
-TIME_MS_MAX = 1 << 42
 
 
 class Plans:
-    """Creates the plans of one run.
+    """The topic and the options of one run of an export, or of one query.
 
     Args:
-        schemas: a cache that they use in place of `schema_registry`.
+        schemas: a cache that the plans use in place of `schema_registry`.
         keeps_mixed: whether a mixture of JSON and other values is left undecoded, instead of being an error.
+        rules, has_originals: the options of an export that a table stores, and that a scan lacks.
     """
 
     def __init__(
@@ -34,18 +32,21 @@ class Plans:
         schemas: SchemaCache | None = None,
         *,
         keeps_mixed: bool = False,
+        rules: Rules | None = None,
+        has_originals: bool = False,
     ) -> None:
-        self.topic = topic
-        self.cluster = cluster
-        self.options = options
-        self.keeps_mixed = keeps_mixed
-        self._schemas = schemas
+        self.topic: Final = topic
+        self.cluster: Final = cluster
+        self.options: Final = options
+        self.keeps_mixed: Final = keeps_mixed
+        self._schemas: Final = schemas
         # The client settings can also name a registry.
         has_registry = options.schema_registry is not None or (
             not is_backup(cluster) and has_registry_url(cluster, options.config)
         )
-        # What the run asks for.
-        self.given = Reading.of(options, needs_registry=has_registry)
+        given = Reading.of(options, needs_registry=has_registry)
+        # The options in the form that a table stores.
+        self.given: Final = replace(given, rules=Rules() if rules is None else rules, has_originals=has_originals)
 
     def plan(
         self,
@@ -74,33 +75,9 @@ class Plans:
         """Returns the undecoded records between the `start` and the `end` of the options. No loss is an error."""
         return self.plan(Reading(), self.options.start, self.options.end)
 
-    def ends_at_same_time(self, state: State, goal: dict[int, int], records_max: int) -> dict[int, int]:
-        """Returns offsets up to `goal` that cut all partitions at the same timestamp.
-
-        They are at most `records_max` ahead of the table, unless more records than that have the first timestamp.
-        """
-        plan = self.plan(state.reading, state.position.checkpoint).select([])
-        unread = {at: (offset, max(goal[at], offset)) for at, offset in state.offsets.items()}
-        # A binary search for the timestamp. A cut at `low_ms` has few enough records, and one at `high_ms` too many.
-        low_ms = 0
-        low_ends = state.offsets
-        high_ms = TIME_MS_MAX
-        high_ends = goal
-        while high_ms - low_ms > 1:
-            time_ms = (low_ms + high_ms) // 2
-            later = pin(plan.narrow(unread, (time_ms, None)))
-            ends = {at: min(max(later[at], first), end) for at, (first, end) in unread.items()}
-            count = sum(ends.values()) - sum(state.offsets.values())
-            if count > records_max:
-                high_ms = time_ms
-                high_ends = ends
-            elif 4 * count >= 3 * records_max:
-                # A commit that is three quarters full is good enough.
-                return ends
-            else:
-                low_ms = time_ms
-                low_ends = ends
-        return high_ends if low_ends == state.offsets else low_ends
+    @property
+    def starts_at_earliest(self) -> bool:
+        return self.options.start in (None, "earliest")
 
 
 def pin(plan: Plan) -> Offsets:

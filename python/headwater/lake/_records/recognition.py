@@ -1,4 +1,4 @@
-"""Recognizes the formats of a table in its first records."""
+"""Recognizes the formats of a table in its first records. `Stage` says how long they can still change."""
 
 from __future__ import annotations
 
@@ -10,23 +10,25 @@ from headwater._clients.read_options import CHANGES
 from headwater._clients.types import Offsets
 from headwater.errors import MisuseError
 from headwater.lake._messages import log, warn
+from headwater.lake._records.bad_records import Destination
 from headwater.lake._records.plans import Plans, fetching
 from headwater.lake._state.reading import Pending, Reading, Stage
 from headwater.lake._state.state import State
 
 
-def recognized(plans: Plans, reading: Reading, start: Any, end: Any, *, has_keys: bool, expects_bad: bool) -> Reading:
-    """Returns a reading with the formats of these records. Its stage is `EMPTY` if they do not show them."""
-    named = reading.with_formats_of(plans.given)
+def recognized(plans: Plans, state: State, bad_records: Destination, start: Any, end: Any = None) -> Reading:
+    """Returns the reading of `state` with the formats of these records. Its stage is `EMPTY` if they show none."""
+    named = state.reading.with_formats_of(plans.given)
     asked = replace(named, value_format=named.value_format or "auto", columns=None)
-    if expects_bad:
+    if bad_records is Destination.DEAD_LETTERS and named.value_format != "bytes":
+        # Values that cannot be decoded become dead letters, so they must not prevent the recognition of the others.
         asked = replace(asked, bad_rows="column")
     if asked.envelope == CHANGES:
         # Recognize this envelope again, because it depends on the format, which the user may have named since.
         asked = replace(asked, envelope=None)
     plan = plans.plan(asked, start, end)
     with fetching(plan):
-        found = (plan.changes() if has_keys else plan).recognize(keeps_mixed=plans.keeps_mixed)
+        found = (plan.changes() if state.has_keys else plan).recognize(keeps_mixed=plans.keeps_mixed)
     if found.description:
         log.info("reading %s as %s", plans.topic, found.description)
 
@@ -35,7 +37,7 @@ def recognized(plans: Plans, reading: Reading, start: Any, end: Any, *, has_keys
         # The first values will decide the envelope, even if the table has stored tombstones by then.
         envelope = envelope or Pending.ENVELOPE
     return replace(
-        reading,
+        state.reading,
         value_format=_format_to_store(found.value_format, named.value_format),
         key_format=_format_to_store(found.key_format, named.key_format),
         envelope=envelope,
@@ -44,17 +46,16 @@ def recognized(plans: Plans, reading: Reading, start: Any, end: Any, *, has_keys
     )
 
 
-def with_known_formats(plans: Plans, state: State, *, expects_bad: bool) -> Reading:
-    """Recognizes in the next records of a table what its earlier ones have not shown."""
+def with_known_formats(plans: Plans, state: State, bad_records: Destination) -> Reading:
+    """Returns the reading of `state`, with any format that is still unknown taken from the next records."""
     reading = state.reading
     if reading.stage is Stage.SETTLED:
         return reading
-    start = state.position.checkpoint
-    found = recognized(plans, reading, start, None, has_keys=state.has_keys, expects_bad=expects_bad)
+    found = recognized(plans, state, bad_records, state.position.checkpoint)
     if reading.stage is Stage.EMPTY:
         # Keep `has_had_rows` off, because only the commit knows whether the table gets rows.
         return replace(found, has_had_rows=False)
-    # Stored rows keep their columns, so values that turn out to be bytes are bad.
+    # The table already has decoded columns. If the first values have no known format, they count as bad records.
     return replace(found, value_format=found.value_format or reading.value_format, has_had_rows=True)
 
 
@@ -78,5 +79,5 @@ def warn_if_decodable(plans: Plans, state: State, ends: dict[int, int]) -> bool:
 
 
 def _format_to_store(found: str, named: str | None) -> str | None:
-    """Returns the format that a table keeps. Only bytes that the user has asked for never become text."""
+    """Returns None for bytes that the user has not asked for, so that the table may store them as text."""
     return None if found == "bytes" and named != "bytes" else found

@@ -30,6 +30,7 @@ def becoming_text(old: TableColumns, new: TableColumns) -> list[str]:
     after = new.types()
 
     def new_type(path: tuple[str, ...]) -> str | None:
+        """Follows an old path through the new types, in which a struct may have become text or a map."""
         found: tuple[str, ...] = ()
         for at, name in enumerate(path):
             if after.get(found) in _TEXT_TYPES:
@@ -39,6 +40,7 @@ def becoming_text(old: TableColumns, new: TableColumns) -> list[str]:
         return after.get(found)
 
     def outermost(path: tuple[str, ...]) -> str:
+        """Cuts a path at its first list or map."""
         return next(".".join(path[:end]) for end in range(1, len(path) + 1) if before[path[:end]] != "struct")
 
     numbers_and_times = [path for path, type in before.items() if type not in _NEITHER_NUMBER_NOR_TIME]

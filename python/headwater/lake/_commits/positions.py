@@ -1,0 +1,96 @@
+"""Turns `start`, `end` and times into the offsets at which an export begins, cuts its commits, and ends."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+from headwater._clients.types import Offsets
+from headwater.lake._messages import log
+from headwater.lake._records.feed import Feed
+from headwater.lake._records.plans import Plans, at_time, ends_of, pin
+from headwater.lake._records.recognition import recognized
+from headwater.lake._state.partitioning import Level, Partitioning
+from headwater.lake._state.reading import Unchosen
+from headwater.lake._state.state import Current, Position, State
+
+# No real record has a later timestamp: the year 2109, in ms.
+TIME_MS_MAX = 1 << 42
+
+
+class RunBounds(NamedTuple):
+    """What the options of a run mean. They are resolved once, because positions such as "latest" move."""
+
+    # The state that a new table would start with.
+    initial: State
+    # The offsets of `end`; empty without that option.
+    ends: dict[int, int]
+    # Warnings about records that cannot be read yet, such as those of open transactions.
+    shortfalls: Sequence[str]
+
+
+def resolve_bounds(feed: Feed, stored: State | None, partitioning: Partitioning) -> RunBounds:
+    """Resolves the options of a run for a table with the `stored` state, or for a new one."""
+    plans = feed.plans
+    options = plans.options
+    if stored:
+        if not partitioning.levels:
+            partitioning = Partitioning(tuple(Level(each.source, each.unit) for each in stored.partitioning.levels))
+        reading = feed.reading(stored)
+        current = Current() if stored.has_keys else None
+    else:
+        reading = replace(plans.given, bad_rows=plans.given.bad_rows or Unchosen.BAD_ROWS)
+        current = Current() if options.current_state else None
+        empty = State(plans.topic, Position(), reading, partitioning, current=current)
+        reading = recognized(plans, empty, feed.bad_records, options.start, options.end)
+    plan = plans.plan(reading, options.start, options.end)
+    reading = replace(reading, times=plan.times)
+    if stored:
+        if plan.offset_limits[0] is not None:
+            log.warning("ignoring the start, because the table continues from its own offsets")
+        plan = plans.plan(reading, end=options.end)
+    starts = pin(plan)
+    feed.accept(plan.losses)
+    position = Position(dict(starts), starts.topic_id)
+    initial = State(plans.topic, position, reading, partitioning.for_record(reading.record), current=current)
+    return RunBounds(initial, {} if options.end is None else ends_of(plan), plan.shortfalls)
+
+
+def end_offsets(plans: Plans, state: State) -> Offsets:
+    """Returns the first offset of each partition that the table lacks, also because of its end time."""
+    end_ms = state.reading.times[1]
+    if end_ms is None:
+        return state.position.checkpoint
+    later = pin(plans.plan(state.reading, at_time(end_ms)))
+    offsets = {at: min(offset, later.get(at, offset)) for at, offset in state.offsets.items()}
+    return replace(state.position, offsets=offsets).checkpoint
+
+
+def ends_at_same_time(plans: Plans, state: State, goal: dict[int, int], records_max: int) -> dict[int, int]:
+    """Returns offsets up to `goal` that cut all partitions at the same timestamp.
+
+    They are at most `records_max` ahead of the table, unless more records than that have the first timestamp.
+    """
+    plan = plans.plan(state.reading, state.position.checkpoint).select([])
+    unread = {at: (offset, max(goal[at], offset)) for at, offset in state.offsets.items()}
+    # A binary search for the timestamp. A cut at `low_ms` has few enough records, and one at `high_ms` too many.
+    low_ms = 0
+    low_ends = state.offsets
+    high_ms = TIME_MS_MAX
+    high_ends = goal
+    while high_ms - low_ms > 1:
+        time_ms = (low_ms + high_ms) // 2
+        later = pin(plan.narrow(unread, (time_ms, None)))
+        ends = {at: min(max(later[at], first), end) for at, (first, end) in unread.items()}
+        count = sum(ends.values()) - sum(state.offsets.values())
+        if count > records_max:
+            high_ms = time_ms
+            high_ends = ends
+        elif 4 * count >= 3 * records_max:
+            # A commit that is three quarters full is good enough.
+            return ends
+        else:
+            low_ms = time_ms
+            low_ends = ends
+    return high_ends if low_ends == state.offsets else low_ends

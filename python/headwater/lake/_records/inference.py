@@ -1,0 +1,62 @@
+"""Plans the next records of a table, and lets the engine infer their types."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from headwater._clients.types import Offsets
+from headwater._headwater import ExportPlan, TableColumns
+from headwater._sources.names import ALL_FIELDS, SOURCE_TIME
+from headwater.lake._messages import quoted
+from headwater.lake._records.columns import RecordTypes, adapts_to_records, columns_to_read
+from headwater.lake._records.plans import Plans, at_time
+from headwater.lake._state.reading import Unchosen
+from headwater.lake._state.state import State
+
+
+def next_records(
+    plans: Plans,
+    state: State,
+    ends: dict[int, int],
+    bad_rows: str | Unchosen | None = "column",
+    on_data_loss: str = "warn",
+) -> ExportPlan:
+    """Returns the records from the offsets of `state` up to `ends`. By default, no bad or lost record is an error."""
+    reading = replace(state.reading, columns=tuple(columns_to_read(state)), bad_rows=bad_rows)
+    if state.schema.declared_types and reading.value_schema is None:
+        fields = [f"{quoted(name)} {type}" for name, type in state.schema.declared_types.items()]
+        reading = replace(reading, value_schema=", ".join([*fields, "..."]))
+    start_ms, end_ms = reading.times
+    start = (state.position.checkpoint, at_time(start_ms))
+    end = (Offsets(ends, state.position.topic_id), at_time(end_ms))
+    return plans.plan(reading, start, end, on_data_loss=on_data_loss)
+
+
+def with_ordering_columns(records: ExportPlan, state: State) -> ExportPlan:
+    """Also selects the database's time of change events. A current state needs it to apply truncations."""
+    selected = records.selection or []
+    lacks_time = state.has_keys and not {ALL_FIELDS, SOURCE_TIME} & {*selected}
+    if lacks_time and records.value_schema and SOURCE_TIME in records.value_schema.names:
+        return records.select([*selected, SOURCE_TIME])
+    return records
+
+
+def types_of(records: ExportPlan, state: State) -> RecordTypes:
+    """Infers the types of the records, which may read all of them."""
+    inference = records.inference
+    return RecordTypes(
+        columns=TableColumns(records),
+        inference=inference,
+        value_fields=records.value_schema.names if inference and records.value_schema else (),
+        unused=records.unused_columns if adapts_to_records(state) else (),
+        has_decoded_keys=records.formats.key_format != "bytes",
+    )
+
+
+def with_new_rows(found: RecordTypes, records: ExportPlan) -> RecordTypes:
+    """Adds what only matters if the table advances: whether it gets rows, and their record type."""
+    return replace(
+        found,
+        has_rows=not (found.inference and found.inference.records == 0),
+        record_type=None if "__type" in found.columns.names else records.first_record_type(),
+    )
