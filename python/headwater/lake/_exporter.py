@@ -69,7 +69,8 @@ class Exporter(Runnable[ExportWorker, Progress]):
             ClosedError: another thread called `stop` first.
         """
         reached = super().catch_up(timeout=timeout, progress=progress)
-        self._workers[0].check_topics()
+        if topics := self._workers[0].topics:
+            topics.check()
         return reached
 
     def _wait_for_own_records(self) -> None:
@@ -80,8 +81,10 @@ class Exporter(Runnable[ExportWorker, Progress]):
             )
 
     def _create_workers(self) -> list[ExportWorker]:
-        settings = self._workers[0].next_settings() if self._workers else self._settings
-        return [ExportWorker(self._selection, settings, self._commit_seconds)]
+        topics = self._workers[0].topics if self._workers else None
+        if topics:
+            self._settings = topics.next_settings()
+        return [ExportWorker(self._selection, self._settings, self._commit_seconds)]
 
 
 @accepts_export_options

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from headwater._clients.types import ClusterOrFiles
+from headwater._clients.types import ClusterOrFiles, Offsets
 from headwater._headwater import ReaderGroup
 from headwater._runtime.groups import Group
 from headwater.lake._formats.detection import absolute_location
@@ -26,26 +26,36 @@ class Groups:
             location = absolute_location(settings.to, settings.read.catalog, settings.read.storage_options)
             self.default_name = ReaderGroup.default_name("export", location)
 
-    def update(self, topics: Collection[Topic], *, is_last: bool = False) -> None:
-        """Holds the topics whose tables are claimed, and commits their offsets."""
-        if not self.default_name:
-            return
-        # Without any topic, the default group still explains what happens to later ones.
-        members: dict[str, list[Topic]] = {} if topics or is_last else {self.default_name: []}
-        for topic in topics:
-            if not topic.unclaimed_group:
-                members.setdefault(topic.transfer.hold or self.default_name, []).append(topic)
-        for name, of_group in members.items():
+    def update(self, topics: Collection[Topic]) -> None:
+        """Holds the retention of the topics whose tables are claimed, and commits their offsets."""
+        # Without any topic, the default group must still warn if it cannot hold later ones.
+        groups = self._members(topics) if topics or not self.default_name else {self.default_name: []}
+        for name, members in groups.items():
             group = self._group(name)
-            if not is_last:
-                group.hold_retention({each.name: each.topic_id for each in of_group}, expects_more=self._expects_more)
-            stored = {each.name: each.transfer.stored_offsets for each in of_group}
-            group.commit({topic: offsets for topic, offsets in stored.items() if offsets}, is_last=is_last)
+            group.hold_retention({each.name: each.topic_id for each in members}, expects_more=self._expects_more)
+            group.commit(_stored_offsets(members))
+
+    def close(self, topics: Collection[Topic]) -> None:
+        """Commits the final offsets, and lets go of the shared connections."""
+        for name, members in self._members(topics).items():
+            self._group(name).commit(_stored_offsets(members), is_last=True)
+        self._groups = {}
+        self._cluster = self._settings.cluster
+
+    def _members(self, topics: Collection[Topic]) -> dict[str, list[Topic]]:
+        members: dict[str, list[Topic]] = {}
+        for topic in topics:
+            if self.default_name and not topic.unclaimed_group:
+                members.setdefault(topic.transfer.hold or self.default_name, []).append(topic)
+        return members
 
     def _group(self, name: str) -> Group:
         if name not in self._groups:
-            holds = self._settings.write.hold_retention
-            self._groups[name] = Group(
-                name, self._cluster, self._settings.read.config, log.warning, holds_retention=holds
-            )
+            settings = self._settings
+            holds = settings.write.hold_retention
+            self._groups[name] = Group(name, self._cluster, settings.read.config, log.warning, holds_retention=holds)
         return self._groups[name]
+
+
+def _stored_offsets(topics: list[Topic]) -> dict[str, Offsets]:
+    return {topic.name: offsets for topic in topics if (offsets := topic.transfer.stored_offsets)}

@@ -25,7 +25,7 @@ class Unfinished:
 @dataclass(frozen=True)
 class Failed:
     error: BaseException
-    # After a lasting error of one of many topics, the offsets that remain to be exported.
+    # Where the export would continue, so that a failed topic still shows its lag. Only set for one of many topics.
     unread: Offsets | None = None
 
 
@@ -35,13 +35,14 @@ Outcome = CaughtUp | Unfinished | Failed
 class Round(Worker):
     """Commits the records that a topic has now, and ends. The `Topic` decides about retries.
 
-    With an `unclaimed_group`, it only claims the table. So every topic is held soon, however long the others take.
+    With an `unclaimed_group`, it only claims the table for that group. Claims are quick, so the retention of all topics
+    is held before the first long export begins.
     """
 
     def __init__(self, transfer: Transfer, unclaimed_group: str | None, on_end: Callable[[], object]) -> None:
         super().__init__(transfer.topic, log, retries=0)
         self.is_watched = True
-        # None while it runs.
+        # None while it runs. `close` sets it from `_result`, when the thread no longer uses the transfer.
         self.outcome: Outcome | None = None
         self._result: Outcome = Unfinished()
         self._transfer = transfer

@@ -12,6 +12,9 @@ from headwater.lake._messages import log
 from headwater.lake._options import ORDER_HINT, Settings
 from headwater.lake._records.plans import Plans
 
+# What a lookup finds for a topic: its end offsets, or why they are unknown. Files have neither.
+Found = Offsets | Exception | None
+
 _MISSING_TOPIC = "UNKNOWN_TOPIC_OR_PARTITION"
 
 
@@ -62,24 +65,16 @@ class Selection:
             arguments = {"start": None, "end": None}
             raise MisuseError("with many topics, `start` and `end` must be times", arguments=arguments)
 
-    def look_up(self, settings: Settings) -> dict[str, Offsets | Exception | None]:
-        """Returns the topics with their ends, or with the reason why those are unknown. Files report none."""
-        cluster = settings.cluster
+    def look_up(self, settings: Settings) -> dict[str, Found]:
+        """Returns the selected topics. One that does not exist is only listed if the user has named it."""
         read = settings.read
-        existing: list[str] = []
-        if self.patterns and isinstance(cluster, BackupSnapshot):
-            existing = list(cluster.topics)
-        elif self.patterns:
-            existing = topic_names(cluster, read.config, read.isolation_level)
-        names = (
-            selected_topics(without_private_topics(existing), self.include, self.exclude)
-            if self.has_many
-            else self.include
-        )
+        names = self.include
+        if self.has_many:
+            names = selected_topics(without_private_topics(self._candidates(settings)), names, self.exclude)
         if settings.is_offline:
             return dict.fromkeys(names)
-        found: dict[str, Offsets | Exception | None] = {}
-        for name, answer in topic_ends(names, cluster, read.config, read.isolation_level).items():
+        found: dict[str, Found] = {}
+        for name, answer in topic_ends(names, settings.cluster, read.config, read.isolation_level).items():
             if not isinstance(answer, Exception):
                 topic_id, ends = answer
                 found[name] = Offsets(ends, topic_id)
@@ -88,6 +83,14 @@ class Selection:
             elif name in self.include:
                 found[name] = BrokerError("the topic does not exist", _MISSING_TOPIC)
         return found
+
+    def _candidates(self, settings: Settings) -> list[str]:
+        """Returns the topics that the patterns are matched against."""
+        if not self.patterns:
+            return []
+        if isinstance(settings.cluster, BackupSnapshot):
+            return list(settings.cluster.topics)
+        return topic_names(settings.cluster, settings.read.config, settings.read.isolation_level)
 
     def warn_of_unused_patterns(self, names: list[str]) -> None:
         for pattern in self.patterns:

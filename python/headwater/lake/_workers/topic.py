@@ -1,13 +1,14 @@
 """One topic of an export: when it is due, and what follows from the outcome of its rounds.
 
-healthy ──► a round fails ──► `Setback`, temporary ──► too many retries ──► `Setback`, lasting
-   ▲                                  │                                            │
-   └──────────────────────────────────┴────────── a round catches up ◄─────────────┘
+Its activity:   idle ──► `begin_round` ──► running ──► `try_end_round` ──► idle
+
+Its health:     healthy ──► a round fails ──► temporary `Setback` ──► too many retries ──► lasting `Setback`
+                   ▲                                   │                                          │
+                   └───────────────────────────────────┴────────── a round catches up ◄───────────┘
 """
 
 from __future__ import annotations
 
-import math
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -20,7 +21,7 @@ from headwater.lake._commits.transfer import Transfer
 from headwater.lake._messages import log
 from headwater.lake._progress import Progress
 from headwater.lake._workers.round import CaughtUp, Failed, Round, Unfinished
-from headwater.lake._workers.selection import is_missing_topic
+from headwater.lake._workers.selection import Found, is_missing_topic
 
 # How often a table without new records is loaded, so that its `retention` applies.
 MAINTENANCE_SECONDS = 3600.0
@@ -39,6 +40,8 @@ class Setback:
     # The number of failed attempts since the run had made this many commits.
     failures: int
     commits: int
+    # As in `Failed`.
+    unread: Offsets | None
 
 
 class _Running(NamedTuple):
@@ -50,11 +53,12 @@ class _Running(NamedTuple):
 
 
 class Topic:
-    """Only the thread of the `ExportWorker` changes it.
+    """Schedules the rounds of one transfer. All times are those of `time.monotonic`.
 
     Attributes:
-        topic_id: its id, once that is known.
-        goals: the requests to catch up that still wait for it.
+        topic_id: its id, once a lookup has found it.
+        goals: the requests to catch up that still wait for it. A round that catches up or a lasting setback ends them.
+        began_at: when its last round began; None before the first.
     """
 
     def __init__(self, transfer: Transfer, retries: int | None, default_group: str | None) -> None:
@@ -62,23 +66,26 @@ class Topic:
         self.transfer = transfer
         self.topic_id: str | None = None
         self.goals: set[Goal] = set()
-        self.began_at = -math.inf
-        # Whether the user has named its table. If it fails, the run ends.
+        self.began_at: float | None = None
+        # Whether it is the only topic. The worker then raises its lasting error, which therefore needs no log line.
         self._is_alone = not transfer.settings.is_one_of_many
         self._retries = retries
         self._default_group = default_group
         self._running: _Running | None = None
         self._setback: Setback | None = None
-        # The result of the last lookup, and what it was before the last round that has caught up.
-        self._found: Offsets | Exception | None = None
+        self._found: Found = None
+        # The ends that the last successful round has reached. While lookups find the same, no round is needed.
         self._exported_ends: Offsets | None = None
-        # As in `Failed`.
-        self._unread: Offsets | None = None
 
     @property
     def round(self) -> Round | None:
         running = self._running
         return running.round if running else None
+
+    @property
+    def has_loaded(self) -> bool:
+        """Whether a round has loaded the table and its topic."""
+        return self.transfer.progress.lag is not None
 
     @property
     def lasting_error(self) -> BaseException | None:
@@ -95,8 +102,8 @@ class Topic:
         found = self._found
         return found if isinstance(found, Offsets) else None
 
-    def note_ends(self, found: Offsets | Exception) -> None:
-        """Takes the result of a lookup."""
+    def note(self, found: Found) -> None:
+        """Takes the result of a lookup. If that has failed before, the cause of a setback is probably gone too."""
         if isinstance(found, Offsets):
             self.topic_id = found.topic_id
             if isinstance(self._found, Exception):
@@ -109,27 +116,27 @@ class Topic:
 
     def _retry_now(self) -> None:
         if self._setback:
-            self._setback = replace(self._setback, retry_at=-math.inf)
+            self._setback = replace(self._setback, retry_at=time.monotonic())
 
-    def due_at(self, *, is_following: bool, commit_seconds: float) -> float:
-        """Returns when the next round should begin."""
-        if self._running or not (self.goals or is_following):
-            return math.inf
+    def due_at(self, now: float, commit_seconds: float) -> float | None:
+        """Returns when the next round should begin; None if only the end of a round or a lookup can make it due."""
+        if self._running:
+            return None
         if self._setback:
             return self._setback.retry_at
-        if self.goals or self.transfer.progress.lag is None:
-            return -math.inf
+        if self.goals or self.began_at is None or not self.has_loaded:
+            return now
         if self._ends is not None and self._ends == self._exported_ends:
-            return self.began_at + MAINTENANCE_SECONDS if self.transfer.settings.retention_seconds else math.inf
+            return self.began_at + MAINTENANCE_SECONDS if self.transfer.settings.retention_seconds else None
         if (self._lag() or 0) >= self.transfer.records_max:
-            return self.began_at
+            return now
         return self.began_at + commit_seconds
 
     def begin_round(self, *, is_following: bool, on_end: Callable[[], object]) -> None:
         self.began_at = time.monotonic()
         if isinstance(self._found, Exception) and not self._is_alone:
             # A round would wait for the same answer, and keep its thread from the other topics.
-            self._fail(self._found)
+            self._fail(self._found, self._setback.unread if self._setback else None)
             return
         round = Round(self.transfer, self.unclaimed_group, on_end)
         round.is_following = is_following
@@ -144,7 +151,6 @@ class Topic:
         if outcome is None:
             return False
         self._running = None
-        self._unread = None
         match outcome:
             case CaughtUp():
                 if self._setback:
@@ -153,15 +159,14 @@ class Topic:
                 self._exported_ends = ends
                 self.goals -= goals
             case Failed():
-                self._unread = outcome.unread
-                self._fail(outcome.error)
+                self._fail(outcome.error, outcome.unread)
             case Unfinished():
                 pass
             case _:
                 assert_never(outcome)
         return True
 
-    def _fail(self, error: BaseException) -> None:
+    def _fail(self, error: BaseException, unread: Offsets | None) -> None:
         last = self._setback
         commits = self.transfer.progress.commits
         failures = last.failures if last and last.commits == commits else 0
@@ -169,27 +174,34 @@ class Topic:
         pause = FAILED_RETRY_SECONDS if is_lasting else backoff_seconds(failures)
         if is_lasting:
             self.goals.clear()
-            if not (self._is_alone or (last and last.is_lasting and str(error) == str(last.error))):
+            is_repeated = last and last.is_lasting and str(error) == str(last.error)
+            if not (self._is_alone or is_repeated):
                 log.error("%s: failed: %s", self.name, error)
         elif self._is_alone or not last:
             log.warning("%s: retrying in %.1f s: %s", self.name, pause, error)
         if not (is_lasting and self._is_alone):
             # The frames of the error would keep the rows of the failed commit in memory.
             error = error.with_traceback(None)
-        self._setback = Setback(error, is_lasting, time.monotonic() + pause, failures + 1, commits)
+        self._setback = Setback(error, is_lasting, time.monotonic() + pause, failures + 1, commits, unread)
 
     def _is_temporary(self, error: BaseException) -> bool:
-        if self._is_alone and self.transfer.progress.lag is None:
+        if not self._is_alone:
+            # A topic that does not exist must not keep `catch_up` waiting for the others.
+            return is_temporary(error) and not is_missing_topic(error)
+        if not self.has_loaded:
             # Until the cluster has answered once, the address or the topic is probably wrong.
             return isinstance(error, OffsetError) and error.retriable
-        return is_temporary(error) and (self._is_alone or not is_missing_topic(error))
+        return is_temporary(error)
 
     def _lag(self) -> int | None:
+        """Returns the lag as of the last lookup, or as of the last round if that knows better."""
         done = self.transfer.progress
         ends = self._ends
-        unread = self._unread or done.end_offsets
-        # A round knows its own lag, and only a round knows where `end` is.
-        if ends is None or not unread or self.round or (done.lag is not None and self.transfer.settings.read.end):
+        setback = self._setback
+        unread = (setback.unread if setback else None) or done.end_offsets
+        # A lookup finds the end of the topic, but with the option `end`, the export stops earlier.
+        has_own_end = self.has_loaded and self.transfer.settings.read.end
+        if ends is None or not unread or self.round or has_own_end:
             return done.lag
         # The table may be ahead of the last lookup, and it may leave out partitions.
         return sum(max(ends.get(partition, 0) - offset, 0) for partition, offset in unread.items())
@@ -201,7 +213,7 @@ class Topic:
         if setback:
             state = "failed" if setback.is_lasting else "retrying"
         else:
-            state = "starting" if self.transfer.progress.lag is None else "running"
+            state = "running" if self.has_loaded else "starting"
         return replace(
             self.transfer.progress,
             lag=self._lag(),

@@ -2,50 +2,63 @@
 
 from __future__ import annotations
 
-import math
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import replace
 
 from headwater._clients.types import Offsets
 from headwater._headwater import pinned
-from headwater._runtime.worker import Goal
 from headwater.errors import HeadwaterError
+from headwater.lake._commits.transfer import Transfer
 from headwater.lake._formats.detection import open_lake
 from headwater.lake._formats.locations import table_of_topic
 from headwater.lake._messages import listed, log
 from headwater.lake._options import Settings
 from headwater.lake._progress import Progress, total
-from headwater.lake._workers.selection import Selection
+from headwater.lake._workers.dead_letters import DeadLetters
+from headwater.lake._workers.groups import Groups
+from headwater.lake._workers.selection import Found, Selection
 from headwater.lake._workers.topic import Topic
-
-Found = Mapping[str, Offsets | Exception | None]
-NewTopic = Callable[[str, Settings], Topic]
 
 
 class Topics(ABC):
-    """Other threads may call `progress` and `check`."""
+    """Lives from the first attempt of a worker until `close`, and then only reports the results.
 
-    # What the topics share: the connections, the catalog and the absolute location.
-    settings: Settings
-    by_name: dict[str, Topic]
+    Other threads may call `progress` and `check`. `on_commit` runs in the thread of a round.
+    """
 
-    @property
-    @abstractmethod
-    def are_known(self) -> bool:
-        """Whether `by_name` is complete, as of the last lookup."""
+    def __init__(
+        self, selection: Selection, settings: Settings, retries: int | None, on_commit: Callable[[], object]
+    ) -> None:
+        self._selection = selection
+        self._given = settings
+        self._retries = retries
+        self._on_commit = on_commit
+        self.settings = self._shared(settings)
+        self.groups = Groups(settings, self.settings.cluster, expects_more=bool(selection.patterns))
+        dead_letters = settings.write.dead_letters
+        self._dead_letters = DeadLetters(settings.clients, dead_letters) if dead_letters else None
+        self.by_name: dict[str, Topic] = {}
+
+    def _shared(self, given: Settings) -> Settings:
+        """Returns the settings with what all topics share already opened."""
+        return given
+
+    def _add(self, name: str, settings: Settings) -> Topic:
+        transfer = Transfer(name, settings, self._dead_letters.send if self._dead_letters else None, self._on_commit)
+        self.by_name[name] = Topic(transfer, self._retries, self.groups.default_name)
+        return self.by_name[name]
 
     @property
     def fatal_error(self) -> BaseException | None:
-        """What ends the run."""
+        """The error of a topic that ends the whole run."""
         return None
 
-    @abstractmethod
-    def lookup_at(self, planned_at: float, *, is_following: bool, goals: list[Goal], new_goals: list[Goal]) -> float:
-        """Returns when the next lookup is needed. `planned_at` is the time of the next regular one."""
+    def needs_lookups(self, *, is_following: bool) -> bool:
+        return True
 
     @abstractmethod
-    def note(self, found: Found) -> None:
+    def note(self, found: dict[str, Found]) -> None:
         """Takes the result of a lookup."""
 
     @abstractmethod
@@ -53,80 +66,74 @@ class Topics(ABC):
         """Returns what the run has done, if its worker has this state."""
 
     def publish(self) -> None:
-        """Updates what other threads read."""
+        """Updates what `progress` and `check` report."""
         return
 
     def check(self) -> None:
         """Raises an error if the run has caught up without some of its topics."""
         return
 
-    def next_settings(self, given: Settings) -> Settings:
+    def next_settings(self) -> Settings:
         """Returns the settings of the exporter's next run."""
-        return given
+        return self._given
 
     def close(self) -> None:
-        """Keeps only the progress, and no tables or connections."""
-        return
+        if self._dead_letters:
+            self._dead_letters.close()
+        self.publish()
+        self.groups.close(self.by_name.values())
 
 
 class OneTopic(Topics):
-    def __init__(self, name: str, settings: Settings, new_topic: NewTopic) -> None:
-        self.settings = settings
-        self._topic = new_topic(name, settings)
-        self.by_name = {name: self._topic}
+    """The user has named the table. If its topic fails, the run ends."""
 
-    @property
-    def are_known(self) -> bool:
-        return True
+    def __init__(
+        self, selection: Selection, settings: Settings, retries: int | None, on_commit: Callable[[], object]
+    ) -> None:
+        super().__init__(selection, settings, retries, on_commit)
+        self._topic = self._add(str(selection), settings)
 
     @property
     def fatal_error(self) -> BaseException | None:
         return self._topic.lasting_error
 
-    def lookup_at(self, planned_at: float, *, is_following: bool, goals: list[Goal], new_goals: list[Goal]) -> float:
-        # The first round reports a wrong target or name, and no round needs the lookup.
-        return planned_at if is_following and self._topic.transfer.progress.lag is not None else math.inf
+    def needs_lookups(self, *, is_following: bool) -> bool:
+        # A lookup only saves idle rounds. Wait for the first round, which best explains a wrong cluster or topic.
+        return is_following and self._topic.has_loaded
 
-    def note(self, found: Found) -> None:
-        ends = found.get(self._topic.name)
-        if ends is not None:
-            self._topic.note_ends(ends)
+    def note(self, found: dict[str, Found]) -> None:
+        self._topic.note(found.get(self._topic.name))
 
     def progress(self, state: str) -> Progress:
         done = self._topic.progress()
         return replace(done, state=done.state if state in ("starting", "running") else state, error=None)
 
-    def next_settings(self, given: Settings) -> Settings:
-        return replace(given, write=self._topic.transfer.next_options())
+    def next_settings(self) -> Settings:
+        return replace(self._given, write=self._topic.transfer.next_options())
 
 
 class ManyTopics(Topics):
-    def __init__(self, selection: Selection, settings: Settings, new_topic: NewTopic) -> None:
-        read = settings.read
-        lake, catalog = open_lake(settings.to, settings.write.format, read.catalog, read.storage_options)
-        cluster = pinned(settings.cluster, read.storage_options)
-        self.settings = replace(settings, cluster=cluster, to=lake, read=replace(read, catalog=catalog))
-        self.by_name = {}
-        self._given = settings
-        self._selection = selection
-        self._new_topic = new_topic
+    """Each topic gets a table in a folder or a namespace. Topics come and go, and one that fails stops no other."""
+
+    def __init__(
+        self, selection: Selection, settings: Settings, retries: int | None, on_commit: Callable[[], object]
+    ) -> None:
+        super().__init__(selection, settings, retries, on_commit)
         self._has_looked_up = False
-        # The counts of the topics that are gone.
+        # The summed counts of the deleted topics.
         self._retired = Progress()
+        # `publish` replaces these two, so that other threads never iterate over `by_name`.
         self._progress = Progress()
         self._errors: dict[str, BaseException] = {}
 
-    @property
-    def are_known(self) -> bool:
-        return self._has_looked_up
+    def _shared(self, given: Settings) -> Settings:
+        read = given.read
+        lake, catalog = open_lake(given.to, given.write.format, read.catalog, read.storage_options)
+        cluster = pinned(given.cluster, read.storage_options)
+        return replace(given, cluster=cluster, to=lake, read=replace(read, catalog=catalog))
 
-    def lookup_at(self, planned_at: float, *, is_following: bool, goals: list[Goal], new_goals: list[Goal]) -> float:
-        if new_goals:
-            return -math.inf
-        return planned_at if is_following or goals else math.inf
-
-    def note(self, found: Found) -> None:
-        """Also adds the new topics, and removes the deleted ones."""
+    def note(self, found: dict[str, Found]) -> None:
+        """Also adds new topics, and removes deleted ones once their round has ended. A recreated topic is both."""
         if not self._has_looked_up:
             self._selection.warn_of_unused_patterns(list(found))
         self._has_looked_up = True
@@ -134,14 +141,13 @@ class ManyTopics(Topics):
             if (topic.name not in found or _is_recreated(topic, found[topic.name])) and not topic.round:
                 self._retire(topic)
         for name, ends in found.items():
-            topic = self.by_name.get(name) or self._add(name)
-            if ends is not None and not _is_recreated(topic, ends):
-                topic.note_ends(ends)
+            topic = self.by_name.get(name) or self._add(name, self._settings_of(name))
+            if not _is_recreated(topic, ends):
+                topic.note(ends)
 
-    def _add(self, name: str) -> Topic:
+    def _settings_of(self, name: str) -> Settings:
         table = table_of_topic(self.settings.to, name, in_catalog=self.settings.read.catalog is not None)
-        self.by_name[name] = self._new_topic(name, replace(self.settings, to=table, is_one_of_many=True))
-        return self.by_name[name]
+        return replace(self.settings, to=table, is_one_of_many=True)
 
     def _retire(self, topic: Topic) -> None:
         log.warning("%s: the topic was deleted; its table stays", topic.name)
@@ -168,12 +174,14 @@ class ManyTopics(Topics):
         raise cause.reworded(f"cannot export {len(errors)} of {count} topics ({names}): `{topic}`: {cause.message}")
 
     def close(self) -> None:
+        super().close()
         topics = self._progress.topics
         stopped = {name: replace(each, state="stopped") for name, each in topics.items() if each.state != "failed"}
         self._progress = replace(self._progress, topics={**topics, **stopped})
+        # The exporter keeps this object for its progress, so free the tables and the connections.
         self.by_name = {}
         self.settings = self._given
 
 
-def _is_recreated(topic: Topic, ends: Offsets | Exception | None) -> bool:
+def _is_recreated(topic: Topic, ends: Found) -> bool:
     return isinstance(ends, Offsets) and topic.topic_id not in (None, ends.topic_id)
