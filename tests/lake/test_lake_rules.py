@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hmac
 import json
+import random
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -327,6 +328,65 @@ def test_a_field_that_moves_stops_the_table(directory: Lake, later: dict[str, An
     with pytest.raises(MisuseError, match=problem):
         directory.export()
     assert EMAIL.encode() not in stored_bytes(directory.to)
+
+
+PHONE = "+47 555 01 234"
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+@pytest.mark.parametrize("option", ["drop", "hash"])
+@pytest.mark.parametrize(
+    ("records", "rule", "copy"),
+    [
+        ([{"phone": PHONE, "contact": PHONE}], "phone", "contact"),
+        ([{"name": "Ann Lee", "to": {"label": "Ann Lee"}}], "name", "to.label"),
+        ([{"phones": ["1", PHONE], "items": [{"call": "2"}, {"call": PHONE}]}], "phones", "items.call"),
+        ([{"phone": "4755501234", "contact": 4755501234}], "phone", "contact"),
+        ([{"phone": PHONE, "extra": extra} for extra in ({"a": 1}, PHONE)], "phone", "extra"),
+        ([{"phone": PHONE, "contact": contact} for contact in [*["none"] * 50, PHONE]], "phone", "contact"),
+        ([{"customer": 500 + n % 20, "ref": 500 + n % 20 if n else 0} for n in range(60)], "customer", "ref"),
+        ([{"born": f"19{n}-05-17", "day": f"19{n}-05-17"} for n in range(50, 70)], "born", "day"),
+    ],
+)
+def test_a_copy_under_another_name_stops_the_table(
+    directory: Lake, option: str, records: list[dict[str, Any]], rule: str, copy: str
+) -> None:
+    directory.send(records)
+    with pytest.raises(MisuseError, match=f"`{copy}` repeats a dropped or hashed field.*\n.*`drop`.*`keep`") as stop:
+        directory.export(**{option: rule})
+    assert PHONE not in str(stop.value)
+    assert not list(Path(directory.to).rglob("*.parquet"))
+    assert directory.export(**{option: rule}, keep=copy).records == len(records)
+
+
+def test_a_later_copy_of_a_part_of_a_dropped_object(directory: Lake) -> None:
+    directory.send([{"user": {"phone": PHONE}}])
+    directory.export(drop="user")
+    directory.send([{"user": {"phone": PHONE}, "contact": PHONE}])
+    with pytest.raises(MisuseError, match="`contact` repeats"):
+        directory.export()
+    assert directory.export(drop="contact").records == 1
+    assert PHONE.encode() not in stored_bytes(directory.to)
+
+
+def test_values_that_are_equal_by_chance_are_no_copy(directory: Lake) -> None:
+    choose = random.Random(0).choice
+    values: dict[str, list[Any]] = {
+        "number": list(range(30)),
+        "mostly_zero": [*[0] * 500, *range(30)],
+        "amount": [1_000_000, 2_000_000],
+        "word": ["Washington", "in_progress", "", "n/a"],
+        "day": ["2026-01-02", "2026-01-03"],
+        "flag": [True, False],
+    }
+    records = [
+        {f"{side}_{name}": choose(each) for name, each in values.items() for side in "ab"}
+        # The phone number of another record.
+        | {"phone": f"{PHONE}{n}", "previous": f"{PHONE}{n - 1}"}
+        for n in range(3000)
+    ]
+    directory.send(records)
+    assert directory.export(drop=["phone", *(f"a_{name}" for name in values)]).records == len(records)
 
 
 def test_a_filter_may_test_whether_a_dropped_field_is_set(directory: Lake) -> None:

@@ -157,7 +157,7 @@ class _Eraser:
         return _Found(rows, fields, files if fields else list(rows))
 
     def _search(self, file: DataFile, matcher: Matcher, columns_with_addresses: set[str]) -> _Searched:
-        from headwater.lake._rules.leaks import fields_with_values
+        from headwater.lake._rules.fields import fields_with_values
 
         count = 0
         used: set[str] = set()

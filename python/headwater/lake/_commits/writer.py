@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from datetime import date
 from itertools import starmap
-from typing import Any
 
 from headwater._clients.types import Offsets
 from headwater._headwater import ExportPlan, Migration, TableRows
@@ -22,6 +21,7 @@ from headwater.lake._records.column_warnings import warn_about_hidden_columns, w
 from headwater.lake._records.feed import Feed
 from headwater.lake._records.plans import fetching
 from headwater.lake._records.recognition import warn_if_decodable
+from headwater.lake._rules.checks import check_columns
 from headwater.lake._state.dead_letters import Span, covering
 from headwater.lake._state.rules import covers, field_paths
 from headwater.lake._state.state import State
@@ -92,11 +92,7 @@ class Writer:
 
     def _check_commit(self, feed: Feed, table: Table, records: ExportPlan, before: State, after: State) -> None:
         """Stops a commit that the table cannot take, and warns of what the user may not expect."""
-        if after.reading.rules:
-            # Only rules need pyarrow.
-            from headwater.lake._rules.leaks import check_columns
-
-            check_columns(table.state, after)
+        check_columns(table.state, after)
         if not self._send_dead_letters:
             check_fits(records, after)
         check_levels(after, is_new=table.state is None)
@@ -136,27 +132,34 @@ class Writer:
         """Yields and counts the rows for the table, and sends the dead letters."""
         rules = state.reading.rules
         if rules:
-            from headwater.lake._rules.leaks import safely_masked, with_leaks_marked
+            # Only rules need pyarrow.
+            from headwater.lake._rules import bad_rows, copies, masking
         while True:
             with fetching(records), naming_choices(records, state):
                 rows = next(batches, None)
             if rows is None:
                 return
-            if rules:
-                rows = with_leaks_marked(rows, state, has_dead_letters=self._send_dead_letters is not None)
-            bad: list[Any] = []
             if self._send_dead_letters:
-                places = rows.places_of_bad()
-                rows, bad = rows.split_bad()
-                if bad:
-                    self._dead_letters = covering([*self._dead_letters, *starmap(Span.of, places)])
-                    self._send_dead_letters([BadRecord(state.topic, *record) for record in bad])
-            done = self.progress
-            self.progress = replace(
-                done, uncommitted=done.uncommitted + len(rows), dead_letters=done.dead_letters + len(bad)
-            )
-            if rows:
-                yield safely_masked(rows, state) if rules else rows
+                rows = self._without_bad(bad_rows.with_bad_rows_marked(rows, state) if rules else rows, state)
+            elif rules:
+                bad_rows.check_no_bad_rows(rows, state)
+            self.progress = replace(self.progress, uncommitted=self.progress.uncommitted + len(rows))
+            if rows and rules:
+                copies.check_no_copies(rows, state)
+                yield masking.masked(rows, rules, state.fields)
+            elif rows:
+                yield rows
+
+    def _without_bad(self, rows: TableRows, state: State) -> TableRows:
+        """Sends the bad rows as dead letters, and returns the others."""
+        assert self._send_dead_letters is not None
+        places = rows.places_of_bad()
+        good, bad = rows.split_bad()
+        if bad:
+            self._dead_letters = covering([*self._dead_letters, *starmap(Span.of, places)])
+            self._send_dead_letters([BadRecord(state.topic, *record) for record in bad])
+            self.progress = replace(self.progress, dead_letters=self.progress.dead_letters + len(bad))
+        return good
 
 
 def _batches(records: ExportPlan, *, with_records: bool) -> Iterator[TableRows]:

@@ -1,4 +1,12 @@
-"""Applies the rules that `_state/rules.py` stores. Only a table with rules imports the modules that need pyarrow.
+"""Drops and hashes fields, and keeps them from reaching the table in another way.
 
-options ─► `Rules` ─► leaks: stops the commit, or marks bad records ─► masking ─► the rows of the table
+`options.py` parses the rules, and `_state/rules.py` stores them. Each commit of a table with rules passes four steps:
+
+    checks     its columns and options: could one reveal a removed field?    stops the commit
+    bad_rows   each record: can the rules be applied to it?                  a bad record
+    copies     each remaining field: does it repeat a removed one?           stops the commit
+    masking    drops and hashes, with `hashes.py`                            the rows of the table
+
+A query with `lake=` stores nothing, and only needs `masking`. The last three steps and `fields.py`, which flattens rows
+for them, need pyarrow. Import them only for a table with rules.
 """

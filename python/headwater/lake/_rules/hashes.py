@@ -3,60 +3,72 @@
 from __future__ import annotations
 
 import json
+from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from headwater._headwater import TableColumns
 from headwater.errors import CorruptRecordError
-from headwater.lake._state.rules import Rules, digest
+from headwater.lake._state.rules import Rules, digest, field_paths
 
 # Stands for a value that a change event leaves unchanged. The current state replaces it with the stored hash.
 _PLACEHOLDER = "__debezium_unavailable_value"
 _TEXT_TYPES = (pa.string(), pa.large_string(), pa.binary(), pa.large_binary())
 
 
-def hashed(array: pa.Array, path: str, rules: Rules, *, is_list: bool) -> pa.Array:
-    texts = spelled(array, is_list=is_list)
-    if texts.null_count > array.null_count:
-        raise CorruptRecordError(
-            f"a record is bad: {unhashable(path, is_list=is_list)}",
-            hint="leave out this column, or run an export with `dead_letters`",
-            arguments={"dead_letters": None},
-        )
-    if is_list:
-        return pa.ListArray.from_arrays(texts.offsets, _digests(texts.values, rules), mask=texts.is_null())
-    return _digests(texts, rules)
+@dataclass(frozen=True)
+class HashedField:
+    path: str
+    # Whether its column has a list of hashes instead of one.
+    is_list: bool
+
+    @property
+    def problem(self) -> str:
+        """Describes a value that has no hash."""
+        kinds = "text, integers, booleans, dates or bytes"
+        return f"cannot hash `{self.path}`, which must have {'a list of ' if self.is_list else ''}{kinds}"
+
+    def is_unhashable(self, array: pa.Array) -> pa.Array:
+        return pc.and_(array.is_valid(), self._spelled(array).is_null())
+
+    def hashed(self, array: pa.Array, rules: Rules) -> pa.Array:
+        texts = self._spelled(array)
+        if texts.null_count > array.null_count:
+            hint = "leave out this column, or run an export with `dead_letters`"
+            raise CorruptRecordError(f"a record is bad: {self.problem}", hint=hint, arguments={"dead_letters": None})
+        if self.is_list:
+            return pa.ListArray.from_arrays(texts.offsets, _digests(texts.values, rules), mask=texts.is_null())
+        return _digests(texts, rules)
+
+    def _spelled(self, array: pa.Array) -> pa.Array:
+        """Returns the bytes to hash for each value, or a list of them. A value that has no hash becomes null."""
+        if self.is_list:
+            return pa.array(map(_list_spelling, _python_values(array)), pa.list_(pa.binary()))
+        if has_one_spelling(array.type):
+            return as_bytes(array)
+        return pa.array(map(_spelling, _python_values(array)), pa.binary())
 
 
-def unhashable(path: str, *, is_list: bool) -> str:
-    kinds = "text, integers, booleans, dates or bytes"
-    return f"cannot hash `{path}`, which must have {'a list of ' if is_list else ''}{kinds}"
+def hashed_fields(found: TableColumns, rules: Rules, stored: TableColumns) -> dict[str, HashedField]:
+    """Returns the hashed fields among `found`. The first values of each decide whether it is a list."""
+    lists = field_paths(stored, of_types=("array",)) | (field_paths(found, of_types=("array",)) - field_paths(stored))
+    return {path: HashedField(path, path in lists) for path in field_paths(found) if rules.hashes(path)}
 
 
-def spelled(array: pa.Array, *, is_list: bool) -> pa.Array:
-    """Returns the bytes to hash for each value, or a list of them. A value that cannot be hashed becomes null."""
-    if _has_one_spelling(array.type) and not is_list:
-        return (array if array.type in _TEXT_TYPES else array.cast(pa.string())).cast(pa.binary())
-
-    def spelling(value: Any) -> bytes | list[bytes | None] | None:
-        if not is_list:
-            return _spelling(value)
-        if not isinstance(value, list):
-            return None
-        items = list(map(_spelling, value))
-        return items if items.count(None) == value.count(None) else None
-
-    return pa.array(map(spelling, _python_values(array)), pa.list_(pa.binary()) if is_list else pa.binary())
-
-
-def _has_one_spelling(type: pa.DataType) -> bool:
+def has_one_spelling(type: pa.DataType) -> bool:
     return type in (*_TEXT_TYPES, pa.bool_(), pa.date32()) or pa.types.is_integer(type)
 
 
+def as_bytes(array: pa.Array) -> pa.Array:
+    """Spells the values of a type that `has_one_spelling`."""
+    return (array if array.type in _TEXT_TYPES else array.cast(pa.string())).cast(pa.binary())
+
+
 def _python_values(array: pa.Array) -> list[Any]:
-    """A value of a type that is never hashed becomes an empty object."""
+    """Converts values for `_spelling`. Those of a type without a hash become `{}`, which it rejects."""
     type = array.type
     if pa.types.is_list(type) or pa.types.is_large_list(type):
         items = iter(_python_values(array.flatten()))
@@ -64,11 +76,18 @@ def _python_values(array: pa.Array) -> list[Any]:
         return [None if length is None else [next(items) for _ in range(length)] for length in lengths]
     if isinstance(array, pa.ExtensionArray):
         return [text and json.loads(text) for text in array.storage.to_pylist()]
-    if _has_one_spelling(type):
-        array = spelled(array, is_list=False)
+    if has_one_spelling(type):
+        array = as_bytes(array)
     elif not (pa.types.is_floating(type) or pa.types.is_decimal(type)):
         return [{} if is_valid else None for is_valid in array.is_valid().to_pylist()]
     return list(array.to_pylist())
+
+
+def _list_spelling(value: Any) -> list[bytes | None] | None:
+    if not isinstance(value, list):
+        return None
+    items = list(map(_spelling, value))
+    return items if items.count(None) == value.count(None) else None
 
 
 def _spelling(value: Any) -> bytes | None:
@@ -79,7 +98,7 @@ def _spelling(value: Any) -> bytes | None:
             return value.encode()
         case int():
             return json.dumps(value).encode()
-        # One fraction in a commit gives all its integers this type.
+        # An integer arrives as a float or a decimal if another record of its commit has a fraction.
         case float() if value.is_integer():
             return b"%d" % value
         case Decimal() if value == int(value):

@@ -1,4 +1,4 @@
-"""Drops and hashes fields. Needs pyarrow."""
+"""Drops and hashes fields, also nested ones. Columns change like rows, by masking a batch that has none."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ import pyarrow as pa
 
 from headwater._headwater import TableColumns, TableRows
 from headwater.errors import MisuseError
-from headwater.lake._rules.hashes import hashed
-from headwater.lake._state.rules import Rules, covers, field_paths, unreachable_error
+from headwater.lake._rules.hashes import hashed_fields
+from headwater.lake._state.rules import Rules, field_paths, unreachable_error
 
 # Returns the new values of a field; None to remove it.
 _Change = Callable[[pa.Array], "pa.Array | None"]
@@ -21,15 +21,14 @@ _OPAQUE_TYPES = ("string", "binary", "variant", "map")
 def masked(rows: TableRows, rules: Rules, stored: TableColumns) -> TableRows:
     """Returns the rows for a table with the `stored` fields. Raises an error if a rule cannot be applied."""
     found = rows.columns
-    paths = field_paths(found)
-    lists = hashed_lists(found, rules, stored)
+    # A later entry replaces an earlier one.
     changes: dict[str, _Change] = {}
     for path in field_paths(found, of_types=_OPAQUE_TYPES):
-        if any(covers(path, rule) for rule in rules.paths):
+        if rules.reach_into(path):
             changes[path] = partial(_if_empty, path=path)
-    for path in filter(rules.hashes, paths):
-        changes[path] = partial(hashed, path=path, rules=rules, is_list=path in lists)
-    for path in [*filter(rules.drops, paths), *rules.new_addresses(found, stored)]:
+    for path, field in hashed_fields(found, rules, stored).items():
+        changes[path] = partial(field.hashed, rules=rules)
+    for path in [*filter(rules.drops, field_paths(found)), *rules.new_addresses(found, stored)]:
         changes[path] = _removed
     return _changed_rows(rows, changes)
 
@@ -46,18 +45,12 @@ def masked_columns(columns: TableColumns, rules: Rules, stored: TableColumns) ->
     return masked(_no_rows(columns), rules, stored).columns if columns.names else columns
 
 
-def hashed_lists(found: TableColumns, rules: Rules, stored: TableColumns) -> set[str]:
-    """Returns the hashed fields that have a list of hashes. The first values of a field decide that."""
-    new = field_paths(found, of_types=("array",)) - field_paths(stored)
-    return set(filter(rules.hashes, new | field_paths(stored, of_types=("array",))))
-
-
 def columns_without(columns: TableColumns, paths: Iterable[str]) -> TableColumns:
     return _changed_rows(_no_rows(columns), dict.fromkeys(paths, _removed)).columns
 
 
 def overlaid(rows: TableRows, changed: TableRows) -> TableRows:
-    """Replaces and adds the columns of `changed`. That keeps the hashes, which cannot be converted with the others."""
+    """Returns `rows` with the columns of `changed`, which replace those of the same name."""
     batches = [pa.record_batch(rows), pa.record_batch(changed)]
     fields = {field.name: field for batch in batches for field in batch.schema}
     arrays = {name: batch[name] for batch in batches for name in batch.column_names}
@@ -79,7 +72,7 @@ def _removed(_: pa.Array) -> None:
 
 
 def _if_empty(array: pa.Array, path: str) -> pa.Array:
-    """Accepts a field without values, whose type is only a guess."""
+    """Stops at a field that a rule must enter, but that has no columns. Without values, its type is only a guess."""
     if any(array.to_pylist()):
         raise unreachable_error(path)
     return array
@@ -117,7 +110,7 @@ def _changed_inside(array: pa.Array, path: str, changes: Mapping[str, _Change]) 
         return pa.StructArray.from_arrays(list(kept.values()), fields=list(kept), mask=array.is_null())
     if not pa.types.is_nested(type):
         return array
-    # A copy has no offset, and none of the values that a slice hides.
+    # Copy the array, because the children of a slice still have the values outside it.
     lists = pa.concat_arrays([array])
     is_map = pa.types.is_map(type)
     items = _changed_inside(lists.items if is_map else lists.values, path, changes)

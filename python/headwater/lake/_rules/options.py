@@ -14,7 +14,7 @@ from headwater.lake._state.rules import Rules, filtered_field, fingerprint_of, g
 
 _Option = Literal["drop", "hash", "keep", "filter"]
 _SCOPED = re.compile(r"(?:([A-Za-z0-9._*-]+):)?\s*(.*?)\s*", re.DOTALL)
-# How other tools write paths and lists. Nothing else would notice that an optional rule with these never applies.
+# Paths in the syntax of other tools, such as `$.a`, `a[*].b` or `a,b`. An optional rule with one would never apply.
 _FOREIGN_PATH = re.compile(r"[,*\[]|^(\$|__value)?\.|\.(\d+)?(\.|$)")
 
 
@@ -31,7 +31,7 @@ class Rule(NamedTuple):
 
     @property
     def required_fields(self) -> set[str]:
-        """What one of its topics must have. Of a filter, these are its paths into the value, without positions."""
+        """The fields that at least one of its topics must have. Otherwise the rule is probably misspelled."""
         if self.option != "filter":
             return set() if self.is_optional else {self.text}
         fields = [filtered_field(path) for path in FieldFilter(self.text).required_paths]
@@ -52,7 +52,7 @@ def parse_rules(option: _Option, given: str | Sequence[str] | None) -> list[Rule
             if path != text and _FOREIGN_PATH.search(path):
                 hint = "name one field in each rule, such as `email?`, or `items.email?` inside a list"
                 raise MisuseError(f"`{option}` expects a field, got `{text}`", hint=hint, arguments={option: None})
-            # Only a rule that removes a field of the values can be misspelled with harm.
+            # A misspelled `keep` leaks nothing, and not every topic has keys or headers.
             is_optional = path != text or option == "keep" or path in (DECODED.key, DECODED.headers)
             rules.append(Rule(option, topics or "*", path, is_optional))
         else:

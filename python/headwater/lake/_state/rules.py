@@ -25,7 +25,7 @@ class Rules:
 
     dropped: frozenset[str] = frozenset()
     hashed: frozenset[str] = frozenset()
-    # What the table stores, although it may be a copy of one of those; see `_rules/leaks.py`.
+    # What the table stores, although it may be a copy of one of those; see `_rules`.
     kept: frozenset[str] = frozenset()
     # Identifies the secret of the hashes.
     fingerprint: str | None = None
@@ -46,19 +46,23 @@ class Rules:
     def keeps(self, path: str) -> bool:
         return any(covers(rule, path) for rule in self.kept)
 
-    def decide(self, path: str) -> bool:
-        return self.drops(path) or self.hashes(path) or self.keeps(path)
+    def removes(self, path: str) -> bool:
+        """Returns whether this field is dropped or hashed."""
+        return any(covers(rule, path) for rule in self.paths)
 
     def reach_into(self, path: str) -> bool:
         """Returns whether this field, or one inside it, is dropped or hashed."""
         return any(covers(path, rule) for rule in self.paths)
 
+    def mention(self, path: str) -> bool:
+        """Returns whether a rule applies to this field, or removes one inside it."""
+        return self.removes(path) or self.keeps(path) or self.reach_into(path)
+
     def new_addresses(self, found: TableColumns, stored: TableColumns) -> dict[str, tuple[str, ...]]:
         """Returns the `address_fields` that get no column."""
         known = address_fields(stored)
-        return {
-            path: names for path, names in address_fields(found).items() if not (path in known or self.decide(path))
-        }
+        new = {path: names for path, names in address_fields(found).items() if path not in known}
+        return {path: names for path, names in new.items() if not (self.removes(path) or self.keeps(path))}
 
     def with_more(self, given: Rules) -> Rules:
         """Returns both. A table never loses a rule, because a forgotten option must not reveal a field."""

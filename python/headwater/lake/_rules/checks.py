@@ -1,0 +1,110 @@
+"""Stops a commit whose columns or options could reveal a dropped or hashed field. It only looks at names.
+
+A column that may be a copy of such a field needs a rule of its own, which can be `keep`.
+"""
+
+from __future__ import annotations
+
+import re
+
+from headwater._headwater import FieldFilter
+from headwater._sources.names import ACTION, DECODED, KEY_ERRORS, VALUE_ERRORS
+from headwater.errors import MisuseError
+from headwater.lake._messages import listed
+from headwater.lake._state.rules import Rules, field_names, field_paths, filtered_field
+from headwater.lake._state.state import State
+
+# The columns with a whole key or value, or with a reason that quotes a part of it.
+RAW_COLUMNS = (DECODED.value, "__key_bytes", *VALUE_ERRORS, *KEY_ERRORS)
+ARGUMENTS = dict.fromkeys(
+    ["drop", "hash", "keep", "filter", "columns", "original_values", "value_format", "exclude", "dead_letters"]
+)
+_CHOICE = "add it to `drop` or `hash`, or to `keep` if the table may store it"
+
+
+def check_columns(stored: State | None, after: State) -> None:
+    """Raises a `MisuseError` unless the rules apply to all that a table would store in the state `after`."""
+    if not after.reading.rules:
+        return
+    _check_applicable(after)
+    if stored and stored.reading.has_had_rows:
+        _check_no_stored_field_is_hashed(stored, after.reading.rules)
+    _check_filter(after)
+    _check_key_and_headers(after)
+    _check_similar_names(after)
+
+
+def _check_applicable(state: State) -> None:
+    if state.reading.has_had_rows and not state.reading.has_fields:
+        hint = "name their `value_format`, limit the rules to other topics with `TOPIC:`, or `exclude` this one"
+        raise rule_error("`drop` and `hash` need values with fields, but these have none", hint)
+    if raw := [f"`{name}`" for name in RAW_COLUMNS if name in state.fields.names]:
+        hint = "leave these out of `columns`, and omit `original_values`; if they are stored, add them to `drop`"
+        raise rule_error(f"the table would still have the dropped or hashed fields in {listed(raw)}", hint)
+    identity = [
+        DECODED.partition,
+        DECODED.offset,
+        DECODED.timestamp,
+        ACTION,
+        *([DECODED.key] if state.has_keys else []),
+    ]
+    if needed := [name for name in identity if state.reading.rules.reach_into(name)]:
+        raise rule_error(f"`drop` and `hash` do not apply to `{needed[0]}`", None)
+
+
+def _check_no_stored_field_is_hashed(stored: State, rules: Rules) -> None:
+    """A column must not mix values and hashes."""
+    paths = [
+        path for path in field_paths(stored.fields) if rules.hashes(path) and not stored.reading.rules.hashes(path)
+    ]
+    if paths:
+        raise rule_error(f"the table already has `{min(paths)}` without a hash", "`drop` it, or export to a new table")
+
+
+def _check_filter(state: State) -> None:
+    """A table stores the text of its filter, so that must not have a value of a dropped or hashed field."""
+    rules = state.reading.rules
+    similar = re.compile(similar_names(rules))
+    for names, _, operand, _ in FieldFilter(state.reading.filter).conditions if state.reading.filter else ():
+        path = ".".join(filtered_field(names))
+        # A filter names the fields of a change event with their envelope, so `after.email` is the column `email`.
+        is_similar = any(map(similar.fullmatch, names)) and not rules.keeps(path)
+        is_private = not path or is_similar or rules.removes(path) or rules.reach_into(path)
+        if is_private and operand not in ("null", "true", "false"):
+            raise rule_error(
+                f"the table would store its `filter`, which has a value of `{'.'.join(names)}`",
+                "filter by a field that is neither dropped nor hashed; a stored filter needs a new table",
+            )
+
+
+def _check_key_and_headers(state: State) -> None:
+    """These often have a field in another encoding, which no comparison finds. Naming one in `columns` also counts."""
+    rules = state.reading.rules
+    unnamed = {*state.fields.names} - {*(state.reading.columns or ())}
+    hints = {DECODED.key: _CHOICE, DECODED.headers: "add it to `drop`, or to `keep` if the table may store it"}
+    if state.has_keys:
+        hints[DECODED.key] = "the current state needs it as it is, so add it to `keep`, or export the records instead"
+    for name, hint in hints.items():
+        if name in unnamed and not rules.mention(name):
+            raise rule_error(f"`{name}` may repeat a dropped or hashed field", hint)
+
+
+def _check_similar_names(state: State) -> None:
+    rules = state.reading.rules
+    similar = re.compile(similar_names(rules))
+    for parts, _ in field_names(state.fields):
+        path = ".".join(parts)
+        if similar.fullmatch(parts[-1]) and not rules.mention(path):
+            raise rule_error(f"the records also have `{path}`, whose name is that of a dropped or hashed field")
+
+
+def similar_names(rules: Rules) -> str:
+    """Returns a regular expression for Python and Arrow. For `user.email`, it matches `Email` and `e-mail` too."""
+    names = {rule.rpartition(".")[2] for rule in rules.paths}
+    patterns = ["[-_ ]?".join(filter(str.isalnum, name)) for name in sorted(names) if not name.startswith("__")]
+    nothing = r"[^\s\S]"
+    return f"(?i:{'|'.join(patterns) or nothing})"
+
+
+def rule_error(problem: str, hint: str | None = _CHOICE) -> MisuseError:
+    return MisuseError(problem, hint=hint, arguments=ARGUMENTS)

@@ -1,0 +1,94 @@
+"""Stops a commit if a field without a rule has the values of a dropped or hashed field.
+
+A value is *repeated* if a removed field of the same record has it too. Small numbers, dates and common words are often
+repeated by chance, so a field only counts as a copy if one repeated value is distinctive, or most of many are repeated.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from headwater._headwater import TableRows
+from headwater._sources.names import DECODED
+from headwater.lake._rules.checks import rule_error
+from headwater.lake._rules.fields import Field, walk
+from headwater.lake._rules.hashes import as_bytes, has_one_spelling
+from headwater.lake._state.rules import ADDRESS, field_paths
+from headwater.lake._state.state import State
+
+# At least 7 characters with a digit, a space or an `@`, and no date. It fits phone numbers, full names and long ids.
+_DISTINCTIVE = re.compile(rb"(?!\d{4}-\d\d-\d\d)(?=.*[\d @]).{7}", re.DOTALL)
+# Round numbers, such as 1250000, have fewer different characters.
+_CHARACTERS_MIN = 5
+# So many different values, such as short ids, are not repeated by chance, unless many others are not repeated.
+_VALUES_MIN = 10
+
+
+def check_no_copies(rows: TableRows, state: State) -> None:
+    """Raises a `MisuseError` that asks for a rule for such a field."""
+    rules = state.reading.rules
+    fields = list(walk(pa.record_batch(rows)))
+    # An offset can equal an id, and `checks.py` asks about the key and the headers.
+    stored = field_paths(state.fields) - {*DECODED}
+    unruled = [field for field in fields if field.path in stored and not rules.mention(field.path)]
+    # An address is recognizable by itself, so it is also found if it has moved, or is a part of a text.
+    if any("mail" in rule.casefold() for rule in rules.paths):
+        for field in filter(_has_address, unruled):
+            raise rule_error(f"the records also have email addresses in `{field.path}`")
+    removed = [field for field in fields if rules.removes(field.path)]
+    for path in _copies(_comparable(removed), _comparable(unruled)):
+        raise rule_error(f"`{path}` repeats a dropped or hashed field of its record")
+
+
+def _has_address(field: Field) -> bool:
+    texts = field.texts
+    if texts is None:
+        return False
+    # Searching for the `@` first is much faster.
+    return bool(pc.match_substring_regex(texts.filter(pc.match_substring(texts, "@")), ADDRESS.pattern).true_count)
+
+
+def _comparable(fields: list[Field]) -> list[Field]:
+    """Spells the values as bytes, so that `17` equals `"17"`. Leaves out nulls, and types that cannot be hashed."""
+    spelled = []
+    for field in fields:
+        path, values, rows = field
+        if isinstance(values, pa.ExtensionArray) and field.texts:
+            values = pc.utf8_trim(field.texts, '"')
+        if has_one_spelling(values.type) and values.null_count < len(values):
+            spelled.append(Field(path, as_bytes(values.drop_null()), rows.filter(values.is_valid())))
+    return spelled
+
+
+def _copies(removed: list[Field], others: list[Field]) -> Iterator[str]:
+    """Yields the paths of the copies. Each value costs one lookup, however many fields are removed."""
+    if not (removed and others):
+        return
+    private = pa.chunked_array([field.values for field in removed]).unique()
+
+    def pairs(fields: list[Field]) -> pa.ChunkedArray:
+        """Numbers each pair of a row and a private value. Other values become null."""
+        rows = pa.chunked_array([field.rows for field in fields])
+        codes = pc.index_in(pa.chunked_array([field.values for field in fields]), private)
+        return pc.add(pc.multiply(rows, len(private)), codes)
+
+    candidates = pairs(others)
+    if candidates.null_count == len(candidates):
+        return
+    is_repeated = pc.is_in(candidates, pairs(removed).combine_chunks()).combine_chunks()
+    start = 0
+    for path, values, _ in others:
+        if _is_copy(values, is_repeated.slice(start, len(values))):
+            yield path
+        start += len(values)
+
+
+def _is_copy(values: pa.Array, is_repeated: pa.BooleanArray) -> bool:
+    repeated = values.filter(is_repeated).unique()
+    if len(repeated) >= _VALUES_MIN and len(repeated) > 2 * len(values.filter(pc.invert(is_repeated)).unique()):
+        return True
+    return any(_DISTINCTIVE.match(value) and len(set(value)) >= _CHARACTERS_MIN for value in repeated.to_pylist())
