@@ -25,12 +25,12 @@ from typing import NamedTuple
 
 sys.path.insert(0, str(Path(__file__).parents[2] / "tests"))
 
-from feature_tasks import clients, commands, pipelines, spark, tables
+from feature_tasks import clients, commands, databases, pipelines, spark, tables
 from feature_tasks.task import Bench, Side, Task
 from results import number, record
 from support.server import Server
 
-TASKS = [*clients.TASKS, *tables.TASKS, *pipelines.TASKS, *commands.TASKS, *spark.TASKS]
+TASKS = [*clients.TASKS, *tables.TASKS, *pipelines.TASKS, *databases.TASKS, *commands.TASKS, *spark.TASKS]
 
 
 class Gap(NamedTuple):
@@ -85,7 +85,7 @@ def main(argv: list[str] | None = None) -> None:
     with tempfile.TemporaryDirectory() as folder, Server(Path(folder, "data")) as server:
         bench = Bench(server, Path(folder), arguments.seed)
         for task in [task for task in TASKS if arguments.only.search(task.title)]:
-            for size in filter(None, [task.small, round(task.large * arguments.scale)]):
+            for size in sorted({task.small, max(task.small, round(task.large * arguments.scale))}):
                 try:
                     gaps.append(measure(task, bench, size, arguments.rounds))
                     print(gaps[-1].row(), file=sys.stderr)

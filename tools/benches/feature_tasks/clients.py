@@ -6,7 +6,7 @@ import asyncio
 import dataclasses
 import itertools
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing
 from functools import partial
 from typing import Any
 
@@ -21,16 +21,30 @@ from feature_tasks.task import Bench, Sides, Task, Tasks, rows
 
 TASKS = Tasks()
 CONFLUENT = "confluent-kafka"
+#: Sends records with a producer to a topic.
+Write = Callable[[Any, str], None]
 
 
-@contextmanager
-def confluent_producer(bench: Bench, topic: str, **settings: Any) -> Iterator[confluent_kafka.Producer]:
-    defaults = {"enable.idempotence": True, "queue.buffering.max.messages": 0, "delivery.report.only.error": True}
-    producer = confluent_kafka.Producer({"bootstrap.servers": bench.address, **defaults, **settings})
-    # Without this, the first records can wait a second for the metadata.
-    producer.list_topics(topic)
-    yield producer
-    producer.flush()
+def writing(bench: Bench, ours: Write, baseline: Write, *, is_transactional: bool = False) -> Sides:
+    """Both producers last for all rounds, because librdkafka can wait a second for its id and for metadata."""
+    own_id, other_id = ({"transactional.id": bench.name()} if is_transactional else {} for _ in range(2))
+    own = bench.stack.enter_context(headwater.Producer(bench.address, **own_id))
+    tuning = {"enable.idempotence": True, "queue.buffering.max.messages": 0, "delivery.report.only.error": True}
+    other = confluent_kafka.Producer({"bootstrap.servers": bench.address, **tuning, **other_id})
+    if is_transactional:
+        own.init_transactions()
+        other.init_transactions()
+
+    def create(topic: str) -> None:
+        bench.create(topic)
+        other.list_topics(topic)
+
+    def side(write: Write, producer: Any, topic: str) -> object:
+        write(producer, topic)
+        producer.flush()
+        return bench.read(topic, "id")
+
+    return Sides(partial(side, ours, own), partial(side, baseline, other), create)
 
 
 def confluent_values(bench: Bench, topic: str, count: int) -> Iterator[bytes]:
@@ -46,19 +60,15 @@ def confluent_values(bench: Bench, topic: str, count: int) -> Iterator[bytes]:
 def producing(make_values: Callable[[Bench, int], list[Any]], bench: Bench, size: int) -> Sides:
     values = make_values(bench, size)
 
-    def ours(topic: str) -> object:
-        with headwater.Producer(bench.address) as producer:
-            for value in values:
-                producer.produce(topic, value)
-        return bench.read(topic, "id")
+    def ours(producer: headwater.Producer, topic: str) -> None:
+        for value in values:
+            producer.produce(topic, value)
 
-    def baseline(topic: str) -> object:
-        with confluent_producer(bench, topic) as producer:
-            for value in values:
-                producer.produce(topic, orjson.dumps(value, option=orjson.OPT_SERIALIZE_NUMPY))
-        return bench.read(topic, "id")
+    def baseline(producer: confluent_kafka.Producer, topic: str) -> None:
+        for value in values:
+            producer.produce(topic, orjson.dumps(value, option=orjson.OPT_SERIALIZE_NUMPY))
 
-    return Sides(ours, baseline, bench.create)
+    return writing(bench, ours, baseline)
 
 
 def as_dataclasses(bench: Bench, size: int) -> list[Any]:
@@ -82,42 +92,28 @@ for kind, make, large in [
 
 @TASKS.add("`send().result()`", CONFLUENT, 10, 1000)
 def one_at_a_time(bench: Bench, size: int) -> Sides:
-    def ours(topic: str) -> object:
-        with headwater.Producer(bench.address) as producer:
-            for index in range(size):
-                producer.send(topic, {"id": index}).result()
-        return bench.read(topic, "id")
+    def ours(producer: headwater.Producer, topic: str) -> None:
+        for index in range(size):
+            producer.send(topic, {"id": index}).result()
 
-    def baseline(topic: str) -> object:
-        with confluent_producer(bench, topic) as producer:
-            for index in range(size):
-                producer.produce(topic, orjson.dumps({"id": index}))
-                producer.flush()
-        return bench.read(topic, "id")
+    def baseline(producer: confluent_kafka.Producer, topic: str) -> None:
+        for index in range(size):
+            producer.produce(topic, orjson.dumps({"id": index}))
+            producer.flush()
 
-    return Sides(ours, baseline, bench.create)
+    return writing(bench, ours, baseline)
 
 
 @TASKS.add("transactions of ten records", CONFLUENT, 3, 200)
 def transactions(bench: Bench, size: int) -> Sides:
-    def write(producer: Any, topic: str) -> object:
-        producer.init_transactions()
+    def write(producer: Any, topic: str) -> None:
         for first in range(0, size * 10, 10):
             producer.begin_transaction()
             for index in range(first, first + 10):
                 producer.produce(topic, b'{"id":%d}' % index)
             producer.commit_transaction()
-        return bench.read(topic, "id")
 
-    def ours(topic: str) -> object:
-        with headwater.Producer(bench.address, transactional_id=topic) as producer:
-            return write(producer, topic)
-
-    def baseline(topic: str) -> object:
-        with confluent_producer(bench, topic, **{"transactional.id": topic}) as producer:
-            return write(producer, topic)
-
-    return Sides(ours, baseline, bench.create)
+    return writing(bench, write, write, is_transactional=True)
 
 
 @TASKS.add("`aio.Producer`, two tasks", "one task", 100, 100_000)
@@ -165,15 +161,53 @@ def consuming_in_asyncio(bench: Bench, size: int) -> Sides:
     return Sides(lambda _: asyncio.run(ours()), lambda _: sum(map(len, confluent_values(bench, topic, size))))
 
 
-def read_values(bench: Bench, topic: str, count: int, group: str | None) -> int:
-    with headwater.Consumer(bench.address, topic, group=group) as consumer:
+def read_values(cluster: Any, topic: str, count: int, group: str | None = None) -> int:
+    with headwater.Consumer(cluster, topic, group=group) as consumer:
         return sum(len(record.value) for record in itertools.islice(consumer, count))
 
 
-@TASKS.add("a consumer in a new group", "no group", 1, 500_000)
-def in_a_group(bench: Bench, size: int) -> Sides:
+@TASKS.add("`until_end()`", "a loop that knows the count", 10, 500_000)
+def to_the_end(bench: Bench, size: int) -> Sides:
     topic = bench.topic(bench.rides(size))
-    return Sides(partial(read_values, bench, topic, size), lambda _: read_values(bench, topic, size, None))
+
+    def ours(_: str) -> int:
+        with headwater.Consumer(bench.address, topic) as consumer:
+            return sum(len(record.value) for record in consumer.until_end())
+
+    return Sides(ours, lambda _: read_values(bench.address, topic, size))
+
+
+def first_group(start_cluster: Callable[[], Any], bench: Bench, size: int) -> Sides:
+    """Each side gets a new cluster, because the first group also waits for the topic of the offsets."""
+    rides = bench.rides(size)
+    running = bench.stack.enter_context(ExitStack())
+    clusters = {}
+
+    def start(name: str) -> None:
+        running.close()
+        clusters[name] = running.enter_context(start_cluster()).bootstrap_servers
+        with headwater.Producer(clusters[name]) as producer:
+            producer.send_arrow("rides", rides)
+
+    return Sides(
+        lambda name: read_values(clusters[name], "rides", size, group=name),
+        lambda name: read_values(clusters[name], "rides", size),
+        start,
+    )
+
+
+for kind, start in [("`Broker()`", headwater.Broker), ("`Cluster(3)`", partial(headwater.Cluster, 3))]:
+    TASKS.append(Task(f"the first group of a {kind}", "no group", 1, 500_000, partial(first_group, start)))
+
+
+@TASKS.add("`Topic.tail()`, partitions of 20 records", "a scan of their last records", 3, 1000)
+def tail(bench: Bench, size: int) -> Sides:
+    rides = bench.rides(size * 20).with_columns(partition=pl.col("id") % size)
+    topic = bench.topic(rides, size, partition="partition", timestamp="ms")
+    return Sides(
+        lambda _: [record.json()["id"] for record in headwater.Topic(topic, bench.address).tail(10)],
+        lambda _: headwater.scan(topic, bench.address, start=-10).to_polars().sort("ms")["id"][-10:].to_list(),
+    )
 
 
 @TASKS.add("`ShareConsumer`", "a group", 100, 100_000)
@@ -189,7 +223,7 @@ def in_a_share_group(bench: Bench, size: int) -> Sides:
                 queue.accept(records)
         return sum(sizes)
 
-    return Sides(ours, partial(read_values, bench, topic, size))
+    return Sides(ours, partial(read_values, bench.address, topic, size))
 
 
 @TASKS.add("`poll_arrow`", "a scan", 100, 500_000)

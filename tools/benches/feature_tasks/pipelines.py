@@ -1,20 +1,15 @@
-"""Stream jobs, connectors and copies. These baselines are limits, because none of them writes exactly once."""
+"""Stream jobs, files and copies. These baselines are limits, because none of them writes exactly once."""
 
 from __future__ import annotations
 
 import os
 import shutil
-import sqlite3
-from contextlib import closing
-from functools import partial
-from pathlib import Path
-from typing import Any
 
 import headwater
 import polars as pl
 from headwater import connect, copies, streams
 
-from feature_tasks.task import COLUMNS, Bench, Sides, Tasks
+from feature_tasks.task import Bench, Sides, Tasks, rows
 
 TASKS = Tasks()
 BATCH = "a scan, Polars and `send_arrow`"
@@ -26,9 +21,9 @@ def scan(bench: Bench, topic: str) -> pl.DataFrame:
     return headwater.scan(topic, bench.address, include_metadata=False).to_polars()
 
 
-def send(bench: Bench, topic: str, frame: pl.DataFrame, *columns: str) -> object:
+def send(bench: Bench, topic: str, frame: pl.DataFrame, *columns: str, key: str | None = None) -> object:
     with headwater.Producer(bench.address) as producer:
-        producer.send_arrow(topic, frame)
+        producer.send_arrow(topic, frame, key=key)
     return bench.read(topic, *columns)
 
 
@@ -85,44 +80,21 @@ def joining(bench: Bench, size: int) -> Sides:
     return Sides(ours, baseline, bench.create)
 
 
-def insert(path: Path, frame: pl.DataFrame) -> None:
-    with closing(sqlite3.connect(path)) as database, database:
-        database.execute("CREATE TABLE rides (id integer PRIMARY KEY, station text, meters integer, fare real)")
-        database.executemany("INSERT INTO rides VALUES (?, ?, ?, ?)", frame.select(COLUMNS).iter_rows())
+def catch_up(bench: Bench, name: str, connector: connect.Connector) -> None:
+    connect.Runner({name: connector}, bench.address).catch_up(progress=False)
 
 
-def select(path: Path) -> list[Any]:
-    with closing(sqlite3.connect(path)) as database:
-        return database.execute(f"SELECT {', '.join(COLUMNS)} FROM rides ORDER BY id").fetchall()
-
-
-@TASKS.add("`SqlSink`", "a scan and `executemany`", 100, 100_000)
-def sql_sink(bench: Bench, size: int) -> Sides:
-    rides = bench.topic(bench.rides(size).select(COLUMNS))
+@TASKS.add("`FileSource`, CSV", "Polars and `send_arrow`", 100, 500_000)
+def file_source(bench: Bench, size: int) -> Sides:
+    path = bench.folder / "inbox" / "rides.csv"
+    path.parent.mkdir()
+    bench.rides(size).write_csv(path)
 
     def ours(name: str) -> object:
-        sink = connect.SqlSink(url=f"sqlite:///{bench.folder / name}", topic=rides, table="rides")
-        connect.Runner({name: sink}, bench.address).catch_up(progress=False)
-        return partial(select, bench.folder / name)
-
-    def baseline(name: str) -> object:
-        insert(bench.folder / name, scan(bench, rides))
-        return partial(select, bench.folder / name)
-
-    return Sides(ours, baseline)
-
-
-@TASKS.add("`SqlSource`", "`fetchall` and `send_arrow`", 100, 100_000)
-def sql_source(bench: Bench, size: int) -> Sides:
-    path = bench.folder / "rides.db"
-    insert(path, bench.rides(size))
-
-    def ours(name: str) -> object:
-        source = connect.SqlSource(url=f"sqlite:///{path}", table="rides", increasing="id", topic=name)
-        connect.Runner({name: source}, bench.address).catch_up(progress=False)
+        catch_up(bench, name, connect.FileSource(path=path.parent, topic=name, stable_for=0))
         return bench.read(name)
 
-    return Sides(ours, lambda name: send(bench, name, pl.DataFrame(select(path), COLUMNS, orient="row")), bench.create)
+    return Sides(ours, lambda name: send(bench, name, pl.read_csv(path)), bench.create)
 
 
 @TASKS.add("`clone`", "a raw scan and `send_arrow`", 100, 1_000_000)
@@ -145,18 +117,17 @@ def cloning(bench: Bench, size: int) -> Sides:
 
 @TASKS.add("`restore` of small topics", "`cp` and `sync`", 5, 100)
 def restoring(bench: Bench, size: int) -> Sides:
-    for _ in range(size):
-        bench.topic(bench.rides(100), 1)
+    topics = [bench.topic(bench.rides(100), 1) for _ in range(size)]
     backup = bench.folder / "backup"
     copies.backup(bench.address, backup, topics="bench*", progress=False)
 
     def ours(name: str) -> object:
-        copies.restore(backup, bench.address, prefix=name, groups=(), progress=False)
-        return lambda: headwater.scan(f"{name}*", bench.address).count()
+        copies.restore(backup, bench.address, topics="*", prefix=name, groups=(), progress=False)
+        return lambda: [bench.read(name + topic)() for topic in topics]
 
     def baseline(name: str) -> object:
         shutil.copytree(backup, bench.folder / name)
         os.sync()
-        return lambda: headwater.scan("*", bench.folder / name).count()
+        return lambda: [rows(headwater.scan(topic, bench.folder / name).to_polars()) for topic in topics]
 
     return Sides(ours, baseline)

@@ -62,6 +62,20 @@ def wide(bench: Bench, size: int) -> Sides:
     )
 
 
+@TASKS.add("`to_pandas()`, nullable integer columns of 2,000 rows", "pandas with pyarrow", 50, 500)
+def wide_with_nulls(bench: Bench, size: int) -> Sides:
+    numbers = pl.DataFrame(np.random.default_rng(bench.seed).integers(0, 1000, (2000, size)))
+    frame = numbers.select(pl.when(pl.all() >= 100).then(pl.all()))
+    topic = bench.topic(frame)
+    path = bench.lines(frame)
+    read_json = partial(pd.read_json, path, lines=True, engine="pyarrow", dtype_backend="numpy_nullable")
+    return Sides(
+        lambda _: partial(rows, headwater.scan(topic, bench.address).to_pandas(), *frame.columns),
+        lambda _: partial(rows, read_json(), *frame.columns),
+        first_read,
+    )
+
+
 @TASKS.add("`current_state`, keys", "a scan and Polars", 100, 250_000)
 def current_state(bench: Bench, size: int) -> Sides:
     topic = bench.topic(bench.rides(size * 2).with_columns(bicycle=pl.col("id") * 7919 % size), key="bicycle")
@@ -85,15 +99,30 @@ def query(bench: Bench, size: int) -> Sides:
     )
 
 
+@TASKS.add("`sql()`, CTEs that are used twice", "an open DuckDB", 3, 30)
+def query_with_steps(bench: Bench, size: int) -> Sides:
+    topic = bench.topic(bench.rides(100))
+    path = bench.lines(bench.rides(100))
+    database = bench.stack.enter_context(duckdb.connect())
+    steps = ", ".join(f"s{at + 1} AS (FROM s{at} WHERE id > (SELECT min(id) FROM s{at}) - 1)" for at in range(size))
+    statement = f"WITH s0 AS (FROM {{}}), {steps} SELECT sum(meters) FROM s{size}"
+    return Sides(
+        lambda _: headwater.sql(statement.format(topic), bench.address).fetchall(),
+        lambda _: database.execute(statement.format("read_json(?)"), [str(path)]).fetchall(),
+        first_read,
+    )
+
+
 @TASKS.add("`sql()` with `lake=`", "an open DuckDB on its files", 100, 1_000_000)
 def query_with_lake(bench: Bench, size: int) -> Sides:
     topic = bench.topic(bench.rides(size))
     table = bench.folder / topic
     headwater.export(topic, bench.address, table, progress=False)
+    files = list(map(str, table.rglob("*.parquet")))
     database = bench.stack.enter_context(duckdb.connect())
     return Sides(
         lambda _: headwater.sql(GROUP_BY.format(topic), bench.address, lake=table).fetchall(),
-        lambda _: database.execute(GROUP_BY.format("read_parquet(?)"), [f"{table}/*.parquet"]).fetchall(),
+        lambda _: database.execute(GROUP_BY.format("read_parquet(?)"), [files]).fetchall(),
     )
 
 

@@ -75,8 +75,8 @@ class Bench:
             before(name)
         return name
 
-    def create(self, name: str, partitions: int = 3) -> None:
-        self.admin.create_topic(name, partitions=partitions)
+    def create(self, name: str, partitions: int = 3, **options: Any) -> None:
+        self.admin.create_topic(name, partitions=partitions, **options)
 
     def topic(self, frame: pl.DataFrame, partitions: int = 3, **options: Any) -> str:
         """Returns a new topic with these rows."""
