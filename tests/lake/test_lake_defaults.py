@@ -12,11 +12,12 @@ import pyarrow as pa
 import pytest
 from deltalake import DeltaTable
 from headwater import connect, lake, streams
+from headwater._headwater import Plan
 from headwater._runtime.topics import without_private_topics
-from headwater._sources.source import TopicSource
-from headwater.errors import CorruptRecordError, DataLossError, MisuseError, StorageError
+from headwater.errors import CorruptRecordError, DataLossError, DataLossWarning, MisuseError, StorageError
 from headwater.lake._commits.merge import SIMILAR_FILES_MIN
 from headwater.lake._formats.parquet.table import ParquetDirectory
+from headwater.lake._readers import rows
 from headwater.lake._records.feed import Feed
 from headwater.lake._workers.selection import Selection
 from support.lakes import Lake
@@ -144,25 +145,68 @@ def pinned_scan(table: Lake, **options: Any) -> headwater.Scan:
 
 
 @pytest.mark.strict_warnings
-def test_an_overtaken_scan_continues_in_the_table(local: Lake) -> None:
-    scan = pinned_scan(local)
+@pytest.mark.parametrize("on_data_loss", ["fail", "deleted"])
+def test_an_overtaken_scan_continues_in_the_table(local: Lake, on_data_loss: str) -> None:
+    scan = pinned_scan(local, on_data_loss=on_data_loss)
     overtake(local, [{"new": 1}], merge=local.format != "parquet")
     assert sorted(pa.table(scan)["n"].to_pylist()) == list(range(8))
     assert scan.count() == 8
 
 
-@pytest.mark.filterwarnings("ignore:.*file stream")
-def test_an_overtaken_scan_repeats_no_row(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    def two_rows_and_the_rest(source: TopicSource) -> Iterator[Any]:
+def test_an_overtaken_scan_only_reports_real_losses(directory: Lake) -> None:
+    scan = pinned_scan(directory, on_data_loss="deleted")
+    directory.export(end=2)
+    headwater.Admin(directory.target).delete_records({(directory.topic, 0): 3, (directory.topic, 1): 2})
+    with pytest.warns(DataLossWarning) as caught:
+        assert sorted(pa.table(scan)["n"].to_pylist()) == [0, 1, 2, 3, 5, 6, 7]
+    assert [str(each.message) for each in caught] == [
+        f"{directory.topic}-0: offset 2 was deleted, the partition starts at 3"
+    ]
+
+
+def test_an_overtaken_scan_reports_what_the_export_has_skipped(directory: Lake) -> None:
+    scan = pinned_scan(directory, on_data_loss="deleted")
+    headwater.Admin(directory.target).delete_records({(directory.topic, 0): 2})
+    with pytest.warns(DataLossWarning):
+        overtake(directory, on_data_loss="deleted")
+    with pytest.warns(DataLossWarning, match="has skipped deleted records"):
+        assert sorted(pa.table(scan)["n"].to_pylist()) == [0, 1, 3, 4, 5, 6, 7]
+
+
+@pytest.mark.strict_warnings
+@pytest.mark.parametrize("on_data_loss", ["fail", "deleted"])
+def test_a_scan_that_is_overtaken_during_inference_has_all_fields(
+    directory: Lake, on_data_loss: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    directory.send(2)
+    directory.export()
+    directory.send([{"new": 1}] * 2)
+    pin_next_records = Feed.pin_next_records
+
+    def overtaken(*arguments: Any) -> Any:
         monkeypatch.undo()
-        yield from source.plan.narrow({0: (0, 3)}).batches()
+        records = pin_next_records(*arguments)
+        overtake(directory, 0)
+        return records
+
+    monkeypatch.setattr(Feed, "pin_next_records", overtaken)
+    assert directory.scan(on_data_loss=on_data_loss)["new"].to_pylist() == [None, None, 1, 1]
+
+
+@pytest.mark.strict_warnings
+@pytest.mark.filterwarnings("ignore:.*file stream")
+@pytest.mark.parametrize("on_data_loss", ["fail", "deleted"])
+def test_an_overtaken_scan_repeats_no_row(directory: Lake, on_data_loss: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def two_rows_and_the_rest(plan: Plan) -> Iterator[Any]:
+        monkeypatch.undo()
+        yield from rows._events(plan.narrow({0: (0, 3)}))
         # The table takes over the records up to 5, and the topic keeps the others.
         directory.export(end=3, merge=True)
         headwater.Admin(directory.target).delete_records({(directory.topic, 0): 3, (directory.topic, 1): 3})
-        yield from source.plan.narrow({1: (1, 4)}).batches()
+        yield from rows._events(plan.narrow({1: (1, 4)}))
 
-    scan = pinned_scan(directory, columns=["n"])
-    monkeypatch.setattr(TopicSource, "batches", two_rows_and_the_rest)
+    scan = pinned_scan(directory, columns=["n"], on_data_loss=on_data_loss)
+    monkeypatch.setattr(rows, "_events", two_rows_and_the_rest)
     assert sorted(pa.table(scan)["n"].to_pylist()) == list(range(8))
 
 

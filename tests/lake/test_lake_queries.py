@@ -24,7 +24,7 @@ from headwater.errors import BrokerError, MisuseError, QueryError, StorageError
 from headwater.lake._commits.merge import merge_files
 from headwater.lake._formats.detection import open_existing
 from headwater.lake._formats.locations import table_of_topic
-from headwater.lake._readers import pinned_files
+from headwater.lake._readers import stored_files
 from headwater.lake._tables.file_writer import Encoding
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import AWKWARD_TEXTS, DAY_MS, MARCH_1_MS, Lake
@@ -78,13 +78,13 @@ OPTIONS: list[dict[str, Any]] = [
 def own_reads(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The files that scans have read, instead of leaving them to DuckDB."""
     paths = []
-    read = pinned_files.read
+    read = stored_files.read
 
     def noted(table: Any, file: Any, *arguments: Any, **options: Any) -> Any:
         paths.append(file.path)
         return read(table, file, *arguments, **options)
 
-    monkeypatch.setattr(pinned_files, "read", noted)
+    monkeypatch.setattr(stored_files, "read", noted)
     return paths
 
 

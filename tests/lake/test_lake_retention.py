@@ -63,7 +63,7 @@ def test_a_scan_says_that_it_lacks_expired_rows(directory: Lake) -> None:
     directory.export(partition_by="__timestamp")
     directory.export(retention="2d")
     for start, count in [(None, 1), ("2026-03-01", 1), ("2026-03-04", 0)]:
-        with patch("headwater.lake._readers.pinning._Pinning._lacks") as note:
+        with patch("headwater.lake._readers.checks.note_once") as note:
             assert directory.scan(start=start)["n"].to_pylist() == [1]
         assert note.call_count == count
 

@@ -25,6 +25,7 @@ from headwater._headwater import Loss, TableRows, selected_records
 from headwater._runtime.checkpoints import accept
 from headwater._sources.names import DECODED, RAW, TOMBSTONE
 from headwater.errors import MisuseError
+from headwater.lake._readers.checks import check_copy
 from headwater.lake._readers.lakes import Lake
 from headwater.lake._readers.table_source import TableSource, open_table_source
 
@@ -71,7 +72,7 @@ class LakeRecords:
                 whole = open_table_source(self._topic, self._cluster, replace(options, start=None, end=None))
                 held = {at: (0, end) for at, end in whole.end_offsets().items()}
                 options = with_counted_bounds(options, self._raw, held, self._places)
-        source = open_table_source(self._topic, self._cluster, options, for_copy=True)
+        source = open_table_source(self._topic, self._cluster, options, check_copy)
         names = self._names(source)
         self._blocks.clear()
         count = 0

@@ -14,7 +14,7 @@ import duckdb
 from headwater._duckdb.script import quoted
 from headwater._sources.names import ACTION, IS_TOMBSTONE, TOMBSTONE
 from headwater.lake._readers.local_files import LocalFile, LocalFiles
-from headwater.lake._readers.selection import LONG_MAX, Bound
+from headwater.lake._readers.selection import EARLIEST, LONG_MAX, NO_END, Bound
 
 # DuckDB's column with the position of a row's file in the list.
 _FILE_INDEX = "file_index"
@@ -97,23 +97,24 @@ def _conditions(stored: LocalFiles) -> Iterator[str]:
     offset = quoted(selection.record.offset)
     timestamp = quoted(selection.record.timestamp)
 
-    def offset_of(bound: Bound, default: int) -> str:
-        if not bound.named:
-            return f"{bound.offset(0, default):d}"
-        cases = " ".join(f"WHEN {number:d} THEN {value:d}" for number, value in bound.named.items())
-        return f"CASE {partition} {cases} ELSE {default:d} END"
+    def offset_of(bound: Bound) -> str:
+        if not bound.by_partition:
+            return f"{bound.default:d}"
+        cases = " ".join(f"WHEN {number:d} THEN {value:d}" for number, value in bound.by_partition.items())
+        return f"CASE {partition} {cases} ELSE {bound.default:d} END"
 
     if selection.partitions is not None:
         yield f"{partition} IN [{', '.join(f'{number:d}' for number in selection.partitions)}]"
-    if selection.start.offsets is not None:
-        yield f"{offset} >= {offset_of(selection.start, 0)}"
-    if selection.end.offsets is not None:
-        yield f"{offset} < {offset_of(selection.end, LONG_MAX)}"
+    if selection.start != EARLIEST:
+        yield f"{offset} >= {offset_of(selection.start)}"
+    if selection.end != NO_END:
+        yield f"{offset} < {offset_of(selection.end)}"
     # A table has null for a time that is too late for microseconds.
     microseconds = f"coalesce(epoch_us({timestamp}), {LONG_MAX - 1})"
-    if selection.start.time_ms is not None:
+    start_ms, end_ms = selection.times_ms
+    if start_ms is not None:
         yield f"{microseconds} >= {selection.microseconds.start}"
-    if selection.end.time_ms is not None:
+    if end_ms is not None:
         yield f"{microseconds} < {selection.microseconds.stop}"
 
 

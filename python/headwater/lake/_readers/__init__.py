@@ -1,1 +1,18 @@
-"""Reads a table together with the newer records of its topic, for `lake=`."""
+"""Reads a table together with the records of its topic that it lacks, for the argument `lake`.
+
+    topic    |======= head =======|                     |======= tail =======|
+    table                         |======= files =======|
+                            first offsets            position
+
+The topic fills no other gap, because rows that have expired or were erased must not return. The steps of a read:
+
+1. `lakes.py` finds the table of the topic, and `table_source.py` opens it as a `Source`.
+2. On first use, `pinning.py` fixes the rows as an immutable `Snapshot` (`snapshot.py`). It lists the files
+   (`stored_files.py`), and resolves the bounds of the scan (`request.py`) to a `Selection` (`selection.py`).
+3. `checks.py` reports the records that neither the table nor the topic has.
+4. `rows.py` reads the head, the files and the tail, and `columns.py` gives them the columns of a scan.
+   SQL can instead pass the files to DuckDB (`local_files.py`).
+
+An export may run meanwhile. A read follows rows into a merged file (`stored_files.py`), and from the topic into the
+table (`overtaken.py`). Any other change of its rows is a `FileChangedError`, after which pinning and SQL start again.
+"""

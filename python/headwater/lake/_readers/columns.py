@@ -16,13 +16,13 @@ from headwater.lake._records.columns import ERROR_COLUMNS
 
 
 class ScanColumns:
-    """The columns that pinned rows can have."""
+    """The columns that a scan can select from a snapshot."""
 
-    def __init__(self, rows: Snapshot) -> None:
-        self._whole = rows.whole
-        self._record = rows.record
-        self._plan = rows.tail.source.plan
-        self._fields = TableColumns(rows.fields_text)
+    def __init__(self, snapshot: Snapshot) -> None:
+        self._state = snapshot.combined
+        self._record = snapshot.record
+        self._plan = snapshot.tail.plan
+        self._fields = TableColumns(snapshot.fields_text)
         # Whether `__tombstone` follows from `__action`, because the table lacks it.
         self.derives_tombstones = ACTION in self._fields.names and TOMBSTONE not in self._fields.names
 
@@ -32,19 +32,19 @@ class ScanColumns:
         return [*names, TOMBSTONE] if self.derives_tombstones else names
 
     def projection(self, chosen: Sequence[str] | None, *, with_metadata: bool) -> Projection:
-        whole = self._whole
+        state = self._state
         schema = pa.schema(self._fields)
-        on_request = {ACTION, *(whole.reading.original_columns if whole.reading.has_fields else ())}
-        names = [name for name in whole.fields.names if name not in on_request or name in (whole.reading.columns or ())]
+        on_request = {ACTION, *(state.reading.original_columns if state.reading.has_fields else ())}
+        names = [name for name in state.fields.names if name not in on_request or name in (state.reading.columns or ())]
         if self.derives_tombstones:
             schema = schema.append(pa.field(TOMBSTONE, pa.bool_()))
-        if whole.reading.columns is None:
+        if state.reading.columns is None:
             names = [name for name in names if name not in METADATA]
             # Most libraries need at least one column, also for an empty topic.
             if with_metadata or not names:
                 names += [name for name in METADATA if name in schema.names]
             # A table adds new columns at its end, but a scan has all fields first.
-            order = [*whole.record, *OPTIONAL_COLUMNS, *ERROR_COLUMNS]
+            order = [*state.record, *OPTIONAL_COLUMNS, *ERROR_COLUMNS]
             names.sort(key=lambda name: order.index(name) if name in order else -1)
             inferred = self._plan.value_schema if chosen is None and ACTION in schema.names else None
             if inferred and inferred.has_tombstones and TOMBSTONE not in names:
@@ -61,7 +61,7 @@ class ScanColumns:
 
     def projected(self, rows: pa.RecordBatch, projection: Projection) -> pa.RecordBatch:
         """Turns rows with the `sources` of a projection into those of the scan."""
-        rows = _with_header_lists(rows, self._whole.record.headers)
+        rows = _with_header_lists(rows, self._state.record.headers)
         if self.derives_tombstones and TOMBSTONE in projection.sources:
             rows = rows.append_column(TOMBSTONE, pc.equal(rows[ACTION], IS_TOMBSTONE).fill_null(False))
         return projection.apply(rows)

@@ -54,33 +54,33 @@ class LocalFiles:
         return any(file.current_size() is None for file in self.files)
 
 
-def has_other_values(columns: TableColumns, stored: State, whole: State) -> bool:
-    """Returns whether the files of the state `stored` have other names, types or values than columns of `whole`."""
-    if stored.schema.original_columns or whole.schema.original_columns:
+def has_other_values(columns: TableColumns, stored: State, target: State) -> bool:
+    """Returns whether the files of the state `stored` have other names, types or values than columns of `target`."""
+    if stored.schema.original_columns or target.schema.original_columns:
         return True
-    if Migration(stored.schema.inference, whole.schema.inference).affects(whole.fields):
+    if Migration(stored.schema.inference, target.schema.inference).affects(target.fields):
         return True
     stored_types = stored.fields.types()
     return any(stored_types.get(path, type) != type for path, type in columns.types().items())
 
 
-def local_files(rows: Snapshot, columns: TableColumns) -> list[LocalFile] | None:
+def local_files(snapshot: Snapshot, columns: TableColumns) -> list[LocalFile] | None:
     """Returns None if these columns need a conversion, or a file is not local or has changed since it was listed."""
     # The files have a `variant` as text in which a string has no quotes.
-    if has_other_values(columns, rows.stored, rows.whole) or "variant" in columns.types().values():
+    if has_other_values(columns, snapshot.stored.state, snapshot.combined) or "variant" in columns.types().values():
         return None
-    table = rows.address.table()
+    table = snapshot.stored.table
     # DuckDB would convert these by other rules, such as with the time zone of its session.
-    if any(map(table.schema.has_other_type, [*columns.names, *rows.selection.columns])):
+    if any(map(table.schema.has_other_type, [*columns.names, *snapshot.selection.columns])):
         return None
     found = []
-    for file in rows.selected_files():
+    for file in snapshot.selected_files():
         if not file.rows:
             continue
         path = table.storage.local_path(file)
         if path is None:
             return None
-        local = LocalFile(path, file.size, file.rows, table.constants(file, rows.stored).values)
+        local = LocalFile(path, file.size, file.rows, table.constants(file, snapshot.stored.state).values)
         if local.current_size() != file.size:
             return None
         found.append(local)

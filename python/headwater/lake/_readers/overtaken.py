@@ -1,82 +1,85 @@
-"""Lets a scan continue in the table if the topic has deleted its next records, after an export has stored them.
+"""Handles a scan that is overtaken: an export stores its next records, and then the topic deletes them.
 
-when the scan began   |  files  |           tail           |
-now                   |  files              |  topic
-still to read                         |=====|==============|
+    when the scan began   |  files  |           tail           |
+    now                   |  files              |  topic
+    still to read                         |=====|==============|
+
+These records are not lost. A scan that is being pinned starts again, and one that is being read continues in the table.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 
-import pyarrow as pa
-import pyarrow.compute as pc
-
-from headwater._headwater import Plan, TableRows
+from headwater.errors import DataLossError
+from headwater.lake._errors import FileChangedError
 from headwater.lake._readers.local_files import has_other_values
-from headwater.lake._readers.selection import Bound, Selection
-from headwater.lake._readers.snapshot import Snapshot, in_reading_order, overtaken_error
+from headwater.lake._readers.selection import EARLIEST, NO_END
+from headwater.lake._readers.snapshot import Snapshot
+from headwater.lake._readers.stored_files import StoredFiles
 from headwater.lake._state.state import Flaw, State, only
 
-
-class Unread:
-    """The offsets of a plan that a scan has yet to get. `columns` name the partition and the offset of a row."""
-
-    def __init__(self, plan: Plan, columns: Sequence[str]) -> None:
-        self.ranges = dict(plan.ranges)
-        # Without these columns, `ranges` stay those of the plan.
-        self.is_exact = {*columns} <= {*plan.columns}
-        self._columns = columns
-
-    def advance(self, rows: TableRows) -> None:
-        if self.is_exact and rows:
-            partitions, offsets = pa.record_batch(rows).select(self._columns).columns
-            runs = pc.run_end_encode(partitions)
-            pairs = zip(runs.values.to_pylist(), runs.run_ends.to_pylist(), strict=True)
-            self.skip_to({partition: offsets[end - 1].as_py() + 1 for partition, end in pairs})
-
-    def skip_to(self, offsets: Mapping[int, int]) -> None:
-        for at in offsets.keys() & self.ranges.keys():
-            first, end = self.ranges[at]
-            self.ranges[at] = min(max(first, offsets[at]), end), end
+# The first offset and the end of each partition, as in `Plan.ranges`.
+Ranges = dict[int, tuple[int, int]]
 
 
-def continuation(rows: Snapshot, unread: Unread, names: Sequence[str]) -> Snapshot | None:
-    """Returns the files with the unread records that the table has now; None if it has none, so that they are lost.
+def overtaken_error() -> FileChangedError:
+    return FileChangedError("records have moved from the topic to its table after the scan began", hint="scan again")
+
+
+def check_not_overtaken(stored: StoredFiles) -> None:
+    """Raises a `FileChangedError` if an export has advanced since `stored` was loaded."""
+    newest = stored.handle.reopened().table.state
+    if newest and newest.offsets != stored.state.offsets:
+        raise overtaken_error() from None
+
+
+@contextmanager
+def unless_overtaken(stored: StoredFiles) -> Iterator[None]:
+    """Replaces a `DataLossError` with a `FileChangedError` if the table may have the records by now."""
+    try:
+        yield
+    except DataLossError:
+        check_not_overtaken(stored)
+        raise
+
+
+def exported_part(snapshot: Snapshot, unread: Ranges, names: Sequence[str]) -> Snapshot | None:
+    """Returns a snapshot whose files have the unread records that were exported meanwhile; None if there are none.
 
     Raises:
-        FileChangedError: the table may have other rows for them, or other values in these columns.
+        FileChangedError: the table may have other rows for these records, or other values in the columns `names`.
     """
-    address = replace(rows.address)
-    table = address.table()
-    newest = table.state
-    assert newest is not None
-    firsts = {at: first for at, (first, end) in unread.ranges.items() if first < min(end, newest.offsets.get(at, 0))}
+    newest = StoredFiles.load(snapshot.stored.handle.reopened())
+    firsts = {at: first for at, (first, end) in unread.items() if first < min(end, newest.state.offsets.get(at, 0))}
     if not firsts:
         return None
-    ends = {at: unread.ranges[at][1] for at in firsts}
-    start = Bound(firsts, rows.selection.start.time_ms)
-    selection = Selection(start, Bound(ends, rows.selection.end.time_ms), list(firsts), rows.record)
-    if table.gap or not unread.is_exact or not _has_same_rows(newest, rows.whole, names, selection.columns):
+    selection = replace(
+        snapshot.selection,
+        record=snapshot.record,
+        partitions=list(firsts),
+        start=EARLIEST._replace(by_partition=firsts),
+        end=NO_END._replace(by_partition={at: unread[at][1] for at in firsts}),
+    )
+    if newest.table.gap or not _has_same_rows(newest.state, snapshot.combined, names, selection.columns):
         raise overtaken_error() from None
     # The files that the scan has pinned end before its tail.
-    earlier = set(rows.files)
-    files = in_reading_order(file for file in table.files() if file not in earlier)
-    return rows._replace(address=address, selection=selection, files=files, stored=newest, order_id=table.order_id)
+    earlier = set(snapshot.stored.files)
+    later = [file for file in newest.files if file not in earlier]
+    return snapshot._replace(selection=selection, stored=newest).with_files(later)
 
 
-def _has_same_rows(newest: State, whole: State, names: Sequence[str], needed_names: Sequence[str]) -> bool:
-    """Returns whether an export has stored each record as a scan with the state `whole` would have returned it."""
-    theirs = newest.reading
-    ours = whole.reading
+def _has_same_rows(newest: State, combined: State, names: Sequence[str], bound_names: Sequence[str]) -> bool:
+    """Returns whether the rows that an export has added are those that a scan with `combined` would have returned."""
     return (
-        newest.position.topic_id == whole.position.topic_id
-        and newest.flaws <= whole.flaws - {Flaw.SKIPPED_RECORDS, Flaw.REPEATED_OFFSETS}
+        newest.position.topic_id == combined.position.topic_id
+        and newest.flaws - {Flaw.SKIPPED_RECORDS} <= combined.flaws - {Flaw.REPEATED_OFFSETS}
         # A table with a start time leaves out late records.
-        and theirs.times[0] is None
-        and (theirs.rules, theirs.filter) == (ours.rules, ours.filter)
-        and newest.schema.lost_columns == whole.schema.lost_columns
-        and {*needed_names} <= {*newest.fields.names} & {*whole.fields.names}
-        and not has_other_values(only(whole.fields, names), newest, whole)
+        and newest.reading.times[0] is None
+        and (newest.reading.rules, newest.reading.filter) == (combined.reading.rules, combined.reading.filter)
+        and newest.schema.lost_columns == combined.schema.lost_columns
+        and {*bound_names} <= {*newest.fields.names} & {*combined.fields.names}
+        and not has_other_values(only(combined.fields, names), newest, combined)
     )

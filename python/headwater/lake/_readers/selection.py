@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from headwater._sources.names import RecordColumns
-from headwater._sources.pushdown import Where, intersect
+from headwater._sources.pushdown import Interval, Where, intersect
 from headwater.lake._records.feed import overlap
 from headwater.lake._state.state import State
 from headwater.lake._tables.files import DataFile
@@ -21,67 +21,67 @@ DAY_MICROSECONDS = 86_400_000_000
 
 
 class Bound(NamedTuple):
-    """A start or an end, with the offsets that `latest` and `-5` stand for."""
+    """An offset for each partition: the one in `by_partition`, or else `default`."""
 
-    offsets: int | dict[int, int] | None = None
-    time_ms: int | None = None
+    default: int
+    by_partition: dict[int, int]
 
-    @property
-    def named(self) -> dict[int, int]:
-        """The offsets that are given for single partitions."""
-        return self.offsets if isinstance(self.offsets, dict) else {}
+    def at(self, partition: int) -> int:
+        return self.by_partition.get(partition, self.default)
 
-    def offset(self, partition: int, default: int) -> int:
-        return self.offsets if isinstance(self.offsets, int) else self.named.get(partition, default)
+    def limited(self, offset: int | None, choose: Callable[[int, int], int]) -> Bound:
+        if offset is None:
+            return self
+        return Bound(choose(self.default, offset), {at: choose(own, offset) for at, own in self.by_partition.items()})
+
+
+EARLIEST = Bound(0, {})
+NO_END = Bound(LONG_MAX, {})
 
 
 @dataclass(frozen=True)
 class Selection:
+    """The rows in these partitions, offsets and times. Ends are exclusive, and None selects all partitions."""
+
+    record: RecordColumns
+    partitions: Sequence[int] | None
     start: Bound
     end: Bound
-    partitions: Sequence[int] | None
-    record: RecordColumns
+    times_ms: Interval
 
     def offsets(self, partition: int) -> range:
         if self.partitions is not None and partition not in self.partitions:
             return range(0)
-        return range(self.start.offset(partition, 0), self.end.offset(partition, LONG_MAX))
-
-    def within(self, where: Where, partitions: Sequence[int]) -> Selection:
-        """Returns the rows that `where` selects too. `partitions` are those of this selection."""
-
-        def tighter(bound: Bound, offset: int | None, choose: Callable[[int, int], int]) -> int | dict[int, int] | None:
-            if offset is None:
-                return bound.offsets
-            each = {at: choose(bound.offset(at, offset), offset) for at in partitions}
-            return each if bound.named else choose(bound.offset(0, offset), offset)
-
-        times = intersect((self.start.time_ms, self.end.time_ms), where.times)
-        return Selection(
-            Bound(tighter(self.start, where.offsets[0], max), times[0]),
-            Bound(tighter(self.end, where.offsets[1], min), times[1]),
-            self.partitions if where.partitions is None else [at for at in partitions if at in where.partitions],
-            self.record,
-        )
+        return range(self.start.at(partition), self.end.at(partition))
 
     @property
     def microseconds(self) -> range:
-        first = self.start.time_ms
-        end = self.end.time_ms
-        return range(
-            -LONG_MAX if first is None else _clamp_to_long(first * 1000),
-            LONG_MAX if end is None else _clamp_to_long(end * 1000),
-        )
+        first, end = (None if ms is None else min(max(ms * 1000, -LONG_MAX), LONG_MAX) for ms in self.times_ms)
+        return range(-LONG_MAX if first is None else first, LONG_MAX if end is None else end)
 
     @property
     def columns(self) -> list[str]:
         """The columns that `apply` needs."""
         needs = {
-            self.record.partition: self.partitions is not None or self.start.named or self.end.named,
-            self.record.offset: (self.start.offsets, self.end.offsets) != (None, None),
-            self.record.timestamp: (self.start.time_ms, self.end.time_ms) != (None, None),
+            self.record.partition: self.partitions is not None or self.start.by_partition or self.end.by_partition,
+            self.record.offset: (self.start, self.end) != (EARLIEST, NO_END),
+            self.record.timestamp: self.times_ms != (None, None),
         }
         return [name for name, is_needed in needs.items() if is_needed]
+
+    def within(self, where: Where) -> Selection:
+        """Returns the rows that `where` selects too."""
+        partitions = self.partitions
+        if where.partitions is not None:
+            partitions = [at for at in where.partitions if partitions is None or at in partitions]
+        first, end = where.offsets
+        return replace(
+            self,
+            partitions=partitions,
+            start=self.start.limited(first, max),
+            end=self.end.limited(end, min),
+            times_ms=intersect(self.times_ms, where.times),
+        )
 
     def among(self, files: Sequence[DataFile], state: State) -> list[DataFile]:
         """Returns the files whose folders do not rule out these times."""
@@ -94,24 +94,24 @@ class Selection:
         return any(times.start <= self.microseconds.start for times in periods if times)
 
     def apply(self, rows: pa.RecordBatch) -> pa.RecordBatch:
+        record = self.record
         if self.partitions is not None:
-            rows = rows.filter(pc.is_in(rows[self.record.partition], pa.array(self.partitions, pa.int32())))
-        if self.record.offset in self.columns:
-            first = self._offsets_of(rows, self.start, 0)
-            end = self._offsets_of(rows, self.end, LONG_MAX)
-            rows = rows.filter(_between(rows[self.record.offset], first, end))
-        if self.record.timestamp in self.columns:
+            rows = rows.filter(pc.is_in(rows[record.partition], pa.array(self.partitions, pa.int32())))
+        if record.offset in self.columns:
+            first, end = (self._of_rows(bound, rows) for bound in (self.start, self.end))
+            rows = rows.filter(_between(rows[record.offset], first, end))
+        if record.timestamp in self.columns:
             # A table has null for a time that is too late for microseconds.
-            times = rows[self.record.timestamp].cast(pa.int64()).fill_null(LONG_MAX - 1)
+            times = rows[record.timestamp].cast(pa.int64()).fill_null(LONG_MAX - 1)
             rows = rows.filter(_between(times, self.microseconds.start, self.microseconds.stop))
         return rows
 
-    def _offsets_of(self, rows: pa.RecordBatch, bound: Bound, default: int) -> pa.Array | int:
+    def _of_rows(self, bound: Bound, rows: pa.RecordBatch) -> pa.Array | int:
         """Returns the offset that a bound has for each row, or for all."""
-        if not bound.named:
-            return bound.offset(0, default)
-        indexes = pc.index_in(rows[self.record.partition], pa.array(list(bound.named), pa.int32()))
-        return pa.array(list(bound.named.values())).take(indexes).fill_null(default)
+        if not bound.by_partition:
+            return bound.default
+        indexes = pc.index_in(rows[self.record.partition], pa.array(list(bound.by_partition), pa.int32()))
+        return pa.array(list(bound.by_partition.values())).take(indexes).fill_null(bound.default)
 
 
 def _record_times(state: State, file: DataFile) -> range | None:
@@ -121,10 +121,6 @@ def _record_times(state: State, file: DataFile) -> range | None:
     if days is None:
         return None
     return range((days.first - EPOCH).days * DAY_MICROSECONDS, ((days.last - EPOCH).days + 1) * DAY_MICROSECONDS)
-
-
-def _clamp_to_long(number: int) -> int:
-    return min(max(number, -LONG_MAX), LONG_MAX)
 
 
 def _between(values: pa.Array, first: pa.Array | int, end: pa.Array | int) -> pa.Array:

@@ -1,10 +1,10 @@
-"""The source of a scan with `lake=`. `pinning.py` finds its rows, `columns.py` names them, and `rows.py` reads them."""
+"""The `Source` of a scan with `lake=`."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
-from functools import cached_property, partial
+from functools import cached_property
 from typing import Any, NamedTuple
 
 import pyarrow as pa
@@ -18,9 +18,11 @@ from headwater._sources.projection import ProjectedSource, Projection
 from headwater._sources.pushdown import ALL, Where
 from headwater._sources.source import BATCH_ROWS_MAX
 from headwater.errors import MisuseError
+from headwater.lake._readers.checks import check_history, check_scan
 from headwater.lake._readers.columns import ScanColumns
 from headwater.lake._readers.local_files import LocalFiles, local_files
-from headwater.lake._readers.pinning import check_history, pin_rows
+from headwater.lake._readers.pinning import pin_snapshot
+from headwater.lake._readers.request import Request
 from headwater.lake._readers.rows import count_rows, end_offsets, read_rows
 from headwater.lake._readers.snapshot import Snapshot
 from headwater.lake._records.plans import Plans
@@ -35,8 +37,10 @@ class _View(NamedTuple):
     on_data_loss: str
 
 
-def open_table_source(topic: str, cluster: Any, options: ReadOptions, *, for_copy: bool = False) -> TableSource:
-    """Checks the options. The first use of the result pins its rows. `pin_rows` explains `for_copy`."""
+def open_table_source(
+    topic: str, cluster: Any, options: ReadOptions, check: Callable[[Request, Snapshot], None] = check_scan
+) -> TableSource:
+    """Checks the options. The first use of the result pins its rows, and `check` reports what they lack."""
     if options.sample is not None:
         raise MisuseError("`sample` has no effect with `lake`", arguments={"sample": None, "lake": None})
     if options.grace is not None:
@@ -47,31 +51,38 @@ def open_table_source(topic: str, cluster: Any, options: ReadOptions, *, for_cop
     plans = Plans(topic, cluster, shared)
     # Creating a plan checks the remaining options.
     plans.bounds()
+
+    def pin() -> Snapshot:
+        request, snapshot = pin_snapshot(plans, options.partitions)
+        check(request, snapshot)
+        return snapshot
+
     batch_size = options.batch_size or BATCH_ROWS_MAX
-    view = _View(options.columns, bool(options.include_metadata), batch_size, options.on_data_loss)
-    return TableSource(partial(pin_rows, plans, options.partitions, for_copy=for_copy), view)
+    return TableSource(pin, _View(options.columns, bool(options.include_metadata), batch_size, options.on_data_loss))
+
+
+def _source_of(snapshot: Snapshot, view: _View, projection: Projection) -> TableSource:
+    return TableSource(lambda: snapshot, view, projection)
 
 
 class TableSource(ProjectedSource):
-    """`rows` are pinned, or a function that pins them. Without a `projection`, the view chooses the columns."""
+    """Calls `pin` on first use. Without a `projection`, the view chooses the columns."""
 
-    def __init__(
-        self, rows: Snapshot | Callable[[], Snapshot], view: _View, projection: Projection | None = None
-    ) -> None:
-        self._given_rows = rows
+    def __init__(self, pin: Callable[[], Snapshot], view: _View, projection: Projection | None = None) -> None:
+        self._pin = pin
         self._view = view
         self._given_projection = projection
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return TableSource, (self._rows, self._view, self.projection)
+        return _source_of, (self._snapshot, self._view, self.projection)
 
     @cached_property
-    def _rows(self) -> Snapshot:
-        return self._given_rows() if callable(self._given_rows) else self._given_rows
+    def _snapshot(self) -> Snapshot:
+        return self._pin()
 
     @cached_property
     def _columns(self) -> ScanColumns:
-        return ScanColumns(self._rows)
+        return ScanColumns(self._snapshot)
 
     @cached_property
     def projection(self) -> Projection:
@@ -82,7 +93,7 @@ class TableSource(ProjectedSource):
 
     @property
     def plan(self) -> Plan:
-        return self._rows.tail.source.plan
+        return self._snapshot.tail.plan
 
     @property
     def selection(self) -> Sequence[str] | None:
@@ -90,49 +101,48 @@ class TableSource(ProjectedSource):
 
     @property
     def lacks_beginning(self) -> bool:
-        """Whether the scan has no start, and neither the table nor the topic has the first records."""
-        return self._rows.lacks_beginning
+        return self._snapshot.lacks_beginning
 
     @property
     def optional_columns(self) -> Sequence[str]:
         return self._columns.optional()
 
     def pin(self) -> list[int]:
-        return self._rows.partitions()
+        return self._snapshot.partitions()
 
     def changes(self) -> TableSource:
-        check_history(self._rows, self._view.on_data_loss)
-        return TableSource(self._rows, self._view, self._projection(None))
+        check_history(self._snapshot, self._view.on_data_loss)
+        return _source_of(self._snapshot, self._view, self._projection(None))
 
     def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> TableSource:
         projection = self.projection.only(columns)
-        return TableSource(self._rows.narrow(self._columns.sources(projection), where), self._view, projection)
+        return _source_of(self._snapshot.narrow(self._columns.sources(projection), where), self._view, projection)
 
     def pieces(self, bytes_max: int) -> list[TableSource]:
-        return [TableSource(piece, self._view, self.projection) for piece in self._rows.pieces(bytes_max)]
+        return [_source_of(piece, self._view, self.projection) for piece in self._snapshot.pieces(bytes_max)]
 
     def batches(self, expected_rows: int | None = None) -> Iterator[pa.RecordBatch]:
         columns = self._columns
         size = self._view.batch_size
         # A batch without columns would lose its number of rows.
-        needed = columns.typed(columns.sources(self.projection) or self._rows.whole.fields.names[:1])
-        for batch in read_rows(self._rows, needed):
+        needed = columns.typed(columns.sources(self.projection) or self._snapshot.combined.fields.names[:1])
+        for batch in read_rows(self._snapshot, needed):
             rows = columns.projected(batch, self.projection)
             yield from (rows.slice(first, size) for first in range(0, len(rows), size))
 
     def local_files(self) -> LocalFiles | None:
         """Returns the same rows with files in place of the table; None if it is remote, or the rows need conversion."""
-        rows = self._rows
+        snapshot = self._snapshot
         columns = self._columns
         has_nested_columns = self.projection.sources != self.columns
-        found = None if has_nested_columns else local_files(rows, columns.typed(columns.sources(self.projection)))
+        found = None if has_nested_columns else local_files(snapshot, columns.typed(columns.sources(self.projection)))
         if not found:
             return None
-        tail = TableSource(rows._replace(files=[]), self._view, self.projection)
-        return LocalFiles(found, rows.selection, tail, rows.whole.topic, columns.derives_tombstones)
+        tail = _source_of(snapshot.with_files([]), self._view, self.projection)
+        return LocalFiles(found, snapshot.selection, tail, snapshot.combined.topic, columns.derives_tombstones)
 
     def count(self) -> int:
-        return count_rows(self._rows)
+        return count_rows(self._snapshot)
 
     def end_offsets(self) -> Offsets:
-        return end_offsets(self._rows)
+        return end_offsets(self._snapshot)

@@ -1,0 +1,159 @@
+"""The files of one version of a table. Their rows can still be read after an export has merged them.
+
+A Parquet directory deletes merged files at once, but its rows keep their positions in their folder. So if a file is
+gone, the read continues at the same positions in the newest files:
+
+    when the scan began   |  a  |  b  |  c  |
+    now                   |  a  |     merged      |  d  |
+    still to read               |===========|
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from posixpath import dirname
+from typing import Any, NamedTuple
+
+import pyarrow as pa
+
+from headwater._headwater import TableColumns
+from headwater.lake._errors import FileChangedError
+from headwater.lake._formats.detection import open_existing
+from headwater.lake._records.feed import overlap
+from headwater.lake._state.partitioning import Folder
+from headwater.lake._state.state import Flaw, State, only
+from headwater.lake._stores.store import StorageOptions
+from headwater.lake._tables.files import DataFile
+from headwater.lake._tables.stored_rows import read
+from headwater.lake._tables.table import Table
+
+
+@dataclass(frozen=True, repr=False)
+class TableHandle:
+    """Loads a table on first use. A pickle only has the arguments, so each process loads it again."""
+
+    location: str
+    catalog: Any
+    storage_options: StorageOptions
+
+    @cached_property
+    def table(self) -> Table:
+        table, _ = open_existing(self.location, self.catalog, self.storage_options)
+        return table
+
+    def reopened(self) -> TableHandle:
+        """Returns a handle that will load the newest version."""
+        return replace(self)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return TableHandle, (self.location, self.catalog, self.storage_options)
+
+
+class StoredFiles(NamedTuple):
+    """Files in the order of their positions, with the state and the `Table.order_id` of their version."""
+
+    handle: TableHandle
+    state: State
+    order_id: str | None
+    files: Sequence[DataFile]
+    # The files that the version lists but someone has deleted. They are not among `files`.
+    missing: Sequence[DataFile] = ()
+
+    @staticmethod
+    def load(handle: TableHandle) -> StoredFiles:
+        table = handle.table
+        assert table.state is not None
+        files = sorted(table.files(), key=lambda file: (dirname(file.path), file.first_row, file.path))
+        return StoredFiles(handle, table.state, table.order_id, files)
+
+    @property
+    def table(self) -> Table:
+        return self.handle.table
+
+    def without_missing(self, needed: Sequence[DataFile]) -> StoredFiles:
+        """Moves the `needed` files that were deleted to `missing`. One that was merged just now stays."""
+        absent = {file.path for file in self.table.storage.missing(needed)}
+        if not absent:
+            return self
+        newest = self.handle.reopened().table
+        missing = set(newest.storage.missing([file for file in newest.files() if file.path in absent]))
+        state = self.state.with_flaw(Flaw.DELETED_ROWS) if missing else self.state
+        return self._replace(
+            state=state, files=[file for file in self.files if file not in missing], missing=[*missing]
+        )
+
+    def read(self, fields: TableColumns, target: State) -> Iterator[pa.RecordBatch]:
+        """Yields all rows, converted to some `fields` of the `target` state.
+
+        Raises:
+            FileChangedError: a file is gone for another reason than a merge.
+        """
+        table = self.table
+        columns = target.schema.columns_of(fields)
+        parts = deque(_Part(file, file.positions) for file in self.files)
+        while parts:
+            file, unread = parts.popleft()
+            try:
+                for rows in read(table, file, columns, self.state, target, positions=unread):
+                    unread = unread[len(rows) :]
+                    yield pa.record_batch(rows.renamed(fields))
+            except FileNotFoundError:
+                table = self.handle.reopened().table
+                # A file that is still listed has either been deleted by the user, or has just got its final name.
+                is_deleted = file in table.files() and table.storage.missing([file])
+                if is_deleted or self.order_id is None or table.order_id != self.order_id:
+                    message = f"`{file.path}` was deleted or replaced after the scan began"
+                    raise FileChangedError(message, hint="scan again") from None
+                parts = deque(_in_files(table.files(), [_Part(file, unread), *parts]))
+
+    def lowest_values(self, column: str, low_enough: dict[int, int]) -> dict[int, int] | None:
+        """Returns the lowest offset or timestamp of each partition with rows; None if the rows cannot show it.
+
+        The search ends when the partitions of `low_enough` have reached these values, usually in the first file.
+        """
+        state = self.state
+        partition = state.record.partition
+        if Flaw.DELETED_ROWS in state.flaws or not {partition, column} <= {*state.columns.names}:
+            return None
+        lowest: dict[int, int] = {}
+        batches = self.read(only(state.fields, (partition, column)), state)
+        while any(at not in lowest or lowest[at] > limit for at, limit in low_enough.items()):
+            try:
+                rows = next(batches, None)
+            except FileChangedError:
+                return None
+            if rows is None:
+                break
+            lowest = lowered(lowest, rows[partition], rows[column])
+        return lowest
+
+
+def lowered(lowest: dict[int, int], partitions: pa.Array, values: pa.Array) -> dict[int, int]:
+    """Returns the lowest value of each partition, among `lowest` and these rows."""
+    rows = pa.table({"at": partitions, "value": values.cast(pa.int64())}).drop_null()
+    found = rows.group_by("at").aggregate([("value", "min")]).to_pydict()
+    pairs = zip(found["at"], found["value_min"], strict=True)
+    return lowest | {at: min(value, lowest.get(at, value)) for at, value in pairs}
+
+
+class _Part(NamedTuple):
+    """Some rows of a file, by their positions in its folder."""
+
+    file: DataFile
+    positions: range
+
+
+def _in_files(files: Sequence[DataFile], parts: Iterable[_Part]) -> Iterator[_Part]:
+    """Yields the same rows as parts of `files`. Joins adjacent parts, so that a merged file is read only once."""
+    joined: dict[Folder, list[range]] = defaultdict(list)
+    for file, positions in parts:
+        ranges = joined[file.folder]
+        is_adjacent = ranges and ranges[-1].stop == positions.start
+        ranges.append(range(ranges.pop().start, positions.stop) if is_adjacent else positions)
+    for file in files:
+        for positions in joined[file.folder]:
+            if shared := overlap(positions, file.positions):
+                yield _Part(file, shared)
