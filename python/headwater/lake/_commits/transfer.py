@@ -1,6 +1,6 @@
 """Brings a table up to date: load its offsets, scan from there, write files, commit.
 
-`decision.py` chooses each step, and this module carries it out. The caller is the worker of an exporter or of a
+`course.py` chooses each step, and this module carries it out. The caller is the worker of an exporter or of a
 pipeline, which retries after errors and reports the waits.
 """
 
@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import date
-from typing import assert_never
+from functools import partial
 
 from headwater._clients.types import ClusterOrFiles, Offsets
 from headwater._headwater import pinned
@@ -19,7 +19,8 @@ from headwater._runtime.checkpoints import warn_of_loss
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
 from headwater.errors import HeadwaterError, MisuseError
-from headwater.lake._commits import checks, decision
+from headwater.lake._commits import checks
+from headwater.lake._commits.course import Course, Loaded, Retype, Write
 from headwater.lake._commits.failures import note_failure
 from headwater.lake._commits.merge import merge_files
 from headwater.lake._commits.positions import RunBounds, end_offsets, ends_at_same_time, resolve_bounds
@@ -73,7 +74,7 @@ class Transfer:
         self._feed = self._new_feed(settings.cluster, NEW_TABLE_HINT)
         self._writer = Writer(settings, send_dead_letters)
         write = settings.write
-        self._course = decision.Course(
+        self._course = Course(
             records_max=int(write.commit_records or COMMIT_RECORDS),
             limits_first_commit=write.commit_records is not None,
             must_retype=write.retype,
@@ -224,47 +225,36 @@ class Transfer:
 
     def _run_round(self, table: Table, is_following: bool) -> None:
         """Commits until the table has reached the ends that its topic has now."""
-        event: decision.Event | None = decision.Started(is_following)
-        while event is not None:
-            self._course, step = decision.decide(self._course, event)
-            event = self._carry_out(table, step)
+        self._course = replace(self._course, is_following=is_following)
+        loaded = self._begin_round(table)
+        self._course = self._course.new_round(loaded)
+        while step := self._course.next_step(loaded, partial(ends_at_same_time, self._plans, self._state)):
+            self._attempt(table, step)
+            loaded = self._load(table)
+            self._course = self._course.after_load(loaded)
 
-    def _carry_out(self, table: Table, step: decision.Step) -> decision.Event | None:
-        """Returns what has come of a step; None at the end of the round."""
-        match step:
-            case decision.Load():
-                return self._begin_round(table) if step.is_first else self._load(table)
-            case decision.FindCut():
-                return decision.CutFound(ends_at_same_time(self._plans, self._state, step.goal, step.records_max))
-            case decision.Write() | decision.Retype():
-                return self._attempt(table, step)
-            case decision.Fail():
-                raise step.error
-            case decision.Stop():
-                return None
-            case _:
-                assert_never(step)
-
-    def _attempt(self, table: Table, step: decision.Write | decision.Retype) -> decision.Event:
+    def _attempt(self, table: Table, step: Write | Retype) -> None:
+        # This ends the round if the export was stopped.
         sleep(0)
         try:
-            if isinstance(step, decision.Retype):
+            if isinstance(step, Retype):
                 retype(table, self._plans, self._state, step.ends, self.settings.encoding)
-                return decision.Retyped()
-            first_day = self._expiry.first_day or date.min
-            self._writer.commit(self._feed, table, self._state, step, first_day=first_day, location=self.open().name)
-            self._on_commit()
-            return decision.Committed()
+                self._course = replace(self._course, must_retype=False)
+            else:
+                first_day = self._expiry.first_day or date.min
+                location = self.open().name
+                self._writer.commit(self._feed, table, self._state, step, first_day=first_day, location=location)
+                self._on_commit()
         except TooManyChangesError as error:
-            return decision.TooLarge(error.records)
+            self._course = self._course.with_smaller_commits(error.records)
         except MissingFileError as error:
             prune(table, self._expiry.first_day, accepted_gap=self._accepted_gap)
-            return decision.Conflict(error)
+            self._course = self._course.after_conflict(error)
         except ConflictError as error:
             log.warning("another writer has changed `%s`; continuing from its offsets", table.name)
-            return decision.Conflict(error)
+            self._course = self._course.after_conflict(error)
 
-    def _begin_round(self, table: Table) -> decision.Loaded:
+    def _begin_round(self, table: Table) -> Loaded:
         """Loads the table, and does what a round only needs once."""
         settings = self.settings
         self._bounds = self._bounds or self._begin_run(table)
@@ -293,7 +283,7 @@ class Transfer:
             user_warnings.warn(shortfall)
         return bounds
 
-    def _load(self, table: Table, *, checks_compaction: bool = False) -> decision.Loaded:
+    def _load(self, table: Table, *, checks_compaction: bool = False) -> Loaded:
         assert self._bounds is not None
         initial, run_ends, _ = self._bounds
         table.refresh()
@@ -309,7 +299,7 @@ class Transfer:
         lag = sum(max(end - state.offsets[partition], 0) for partition, end in ends.items())
         table_ends = end_offsets(self._plans, state)
         self._writer.progress = replace(self.progress, lag=lag, end_offsets=table_ends, uncommitted=0)
-        return decision.Loaded(
+        return Loaded(
             offsets=state.offsets,
             ends=ends,
             has_types=stored is not None and state.reading.has_had_rows,

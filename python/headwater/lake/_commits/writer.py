@@ -11,7 +11,8 @@ from headwater._clients.types import Offsets
 from headwater._headwater import ExportPlan, Migration, TableRows
 from headwater._runtime.checkpoints import describe_expired_keys
 from headwater._runtime.dead_letters import BadRecord
-from headwater.lake._commits import checks, decision
+from headwater.lake._commits import checks
+from headwater.lake._commits.course import Write
 from headwater.lake._commits.positions import end_offsets
 from headwater.lake._messages import listed, log, warn
 from headwater.lake._options import Settings
@@ -43,9 +44,7 @@ class Writer:
         self._has_reported_dead_letters = False
         self._has_reported_bytes = False
 
-    def commit(
-        self, feed: Feed, table: Table, before: State, step: decision.Write, *, first_day: date, location: str
-    ) -> None:
+    def commit(self, feed: Feed, table: Table, before: State, step: Write, *, first_day: date, location: str) -> None:
         """Leaves out the rows before `first_day`. `location` is where readers will find the table."""
         records, after = feed.read_next(table, before, step.ends)
         self._check_commit(feed, table, records, before, after)
