@@ -105,6 +105,8 @@ def test_files(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
         store.delete(path)
         store.delete(path)
         assert store.read(path) is None
+        with pytest.raises(ConflictError):
+            store.write_if(path, b"three", b"two")
 
 
 @pytest.mark.slow

@@ -109,9 +109,12 @@ class BucketStore(Store):
         if expected is None:
             self._call(self._client.create, path, content)
             return
-        found, _, tag = self._download(path)
-        # Send the request even if the content differs, so that `claim` can test whether the server rejects it.
-        self._call(self._client.replace, path, content, tag if found == expected else self._client.unused_tag())
+        try:
+            found, _, tag = self._download(path)
+            # Send the request even if the content differs, so that `claim` can test whether the server rejects it.
+            self._call(self._client.replace, path, content, tag if found == expected else self._client.unused_tag())
+        except FileNotFoundError:
+            raise ConflictError from None
 
     def upload(self, local: Path, path: str) -> None:
         self._call(self._client.upload, path, local)
