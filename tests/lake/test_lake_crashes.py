@@ -236,7 +236,7 @@ def test_a_new_folder_costs_one_sync(new_lake: Callable[..., Lake], monkeypatch:
         return len(synced)
 
     few = syncs(1)
-    assert few <= 16
+    assert few <= 21
     assert syncs(6) == few + 5
 
 

@@ -32,7 +32,7 @@ spark-versions: .venv/pip.stamp .cache/jdk-17.stamp
 go-clients: .cache/go-clients
 s3-server: .cache/minio.stamp
 store-emulators: .cache/store-emulators.stamp
-	@tools/scripts/need-packages fusermount3 mkfs.exfat mount.exfat-fuse
+	@tools/scripts/need-packages fusermount3 mkfs.exfat mount.exfat-fuse strace
 programs:
 	@tools/scripts/need-packages kcat curl openssl nft chromium prometheus promtool initdb mosquitto \
 	  krb5kdc kadmin.local kinit krb5-config faketime

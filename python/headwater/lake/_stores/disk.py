@@ -5,8 +5,8 @@ from __future__ import annotations
 import errno
 import os
 import time
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TypeVar
 
@@ -65,23 +65,29 @@ def try_rename(source: Path, target: Path) -> bool:
 
 
 def make_directory(path: Path) -> None:
-    """Creates a directory and its parents durably."""
     make_directories([path])
 
 
-def make_directories(paths: Iterable[Path]) -> None:
-    """Like `make_directory`, with one sync for all that have the same parent."""
+def make_directories(paths: Collection[Path]) -> None:
+    """Creates directories and their parents durably, with one sync for all that have the same parent.
+
+    An existing directory is synced too, because its creator may have been killed before it could do that. Those further
+    up need no sync: each is durable before it gets a child.
+    """
     missing = [path for path in paths if not path.is_dir()]
-    if not missing:
-        return
     parents = {path.parent for path in missing}
     if drive := next((path for path in missing if path.parent == path), None):
         raise StorageError(f"the drive `{drive}` does not exist")
-    make_directories(parents)
+    if parents:
+        make_directories(parents)
     for path in missing:
         path.mkdir(exist_ok=True)
     for parent in parents:
         sync(parent)
+    for parent in {path.parent for path in paths} - parents:
+        # It may be outside the table, and unreadable or on a read-only file system.
+        with suppress(OSError):
+            sync_path(parent)
 
 
 @contextmanager

@@ -12,7 +12,7 @@ import hashlib
 import io
 import os
 import shutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
@@ -22,14 +22,7 @@ from headwater._headwater import volume_kind
 from headwater._process import platforms
 from headwater.lake._errors import ConflictError
 from headwater.lake._messages import warn
-from headwater.lake._stores.disk import (
-    locked_directory,
-    make_directories,
-    make_directory,
-    sync,
-    try_rename,
-    when_closed,
-)
+from headwater.lake._stores.disk import locked_directory, make_directories, sync, try_rename, when_closed
 from headwater.lake._stores.scratch import scratch_file
 from headwater.lake._stores.store import OWN_FOLDER, Store
 
@@ -50,6 +43,7 @@ class LocalStore(Store):
         self.scratch: Path = root / OWN_FOLDER
         self._redo = root / REDO
         self._holds_lock = False
+        self._durable_folders: set[Path] = set()
 
     @cached_property
     def has_links(self) -> bool:
@@ -96,6 +90,9 @@ class LocalStore(Store):
                 if unfinished := self.unfinished_write():
                     _write_in_place(self.root / unfinished[0], unfinished[1])
                 self.delete(REDO)
+        # The last writer may have been killed between a rename and its sync.
+        with suppress(FileNotFoundError):
+            sync(self.root / folder)
 
     def open(self, path: str) -> IO[bytes]:
         unfinished = self.unfinished_write()
@@ -119,6 +116,10 @@ class LocalStore(Store):
             paths.update(prefix + name for name in names)
         return paths
 
+    def _make_folders(self, folders: Collection[Path]) -> None:
+        make_directories([folder for folder in folders if not (folder in self._durable_folders and folder.is_dir())])
+        self._durable_folders.update(folders)
+
     @contextmanager
     def _temporary(self, content: bytes) -> Iterator[Path]:
         with scratch_file(self.scratch) as file:
@@ -130,7 +131,7 @@ class LocalStore(Store):
         # Avoid `write_file`: two writers would share its `PATH.tmp`, and a kill would leave that among the data files.
         target = self.root / path
         with self._temporary(content) as temporary:
-            make_directory(target.parent)
+            self._make_folders([target.parent])
             if try_rename(temporary, target):
                 sync(target.parent)
                 return
@@ -144,7 +145,7 @@ class LocalStore(Store):
         if self.read(path) != expected:
             raise ConflictError
         target = self.root / path
-        make_directory(target.parent)
+        self._make_folders([target.parent])
         if expected is not None or not self.has_links:
             with self.locked(OWN_FOLDER):
                 if self.read(path) != expected:
@@ -163,7 +164,7 @@ class LocalStore(Store):
 
     def upload_all(self, files: Mapping[str, Path]) -> None:
         folders = {(self.root / path).parent for path in files}
-        make_directories(folders)
+        self._make_folders(folders)
         for path, local in files.items():
             _put(local, self.root / path)
         for folder in folders:
@@ -176,7 +177,7 @@ class LocalStore(Store):
         # Without locks, another writer may move the files or delete their folders meanwhile.
         targets = {self.root / path: self.root / source for path, source in sources.items()}
         folders = [*dict.fromkeys(target.parent for target in targets)]
-        make_directories(folders)
+        self._make_folders(folders)
         for target, source in targets.items():
             with suppress(FileNotFoundError):
                 _put(source, target)
@@ -209,10 +210,8 @@ class LocalStore(Store):
             self._holds_lock = True
             try:
                 self.recover(folder)
-                # The last holder may have been killed between a rename and its sync.
-                sync(self.scratch)
-                with suppress(FileNotFoundError):
-                    sync(self.root / folder)
+                if folder != OWN_FOLDER:
+                    sync(self.scratch)
                 yield
             finally:
                 self._holds_lock = False

@@ -75,7 +75,8 @@ def scratch_directory(parent: Path | None) -> Iterator[Scratch]:
     is_temporary = parent is None
     parent = parent or Path(tempfile.gettempdir())
     created = [folder for folder in (parent, *parent.parents) if not folder.exists()]
-    make_directory(parent)
+    if created:
+        make_directory(parent)
     remove_unfinished(parent)
     with ExitStack() as stack:
         # Lock it under its final name, because a mounted bucket cannot rename a directory.
