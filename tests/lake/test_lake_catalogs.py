@@ -22,7 +22,7 @@ from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.transforms import BucketTransform, HourTransform, IdentityTransform
 from support.catalogs import Gateway, IcebergRest, Moto, Request, Response, rejection
 from support.governed import IcebergOwner
-from support.lakes import Lake, Minio
+from support.lakes import Lake, Minio, stored_bytes
 
 pytestmark = [pytest.mark.slow, pytest.mark.unix("the servers of the tests")]
 
@@ -221,6 +221,20 @@ def test_without_the_right_to_expire(rest: IcebergOwner, gateway: Gateway, monke
     allow_updates(gateway, "set-properties", "remove-snapshots")
     change(2)
     assert len(rest.table().snapshots()) == 1
+
+
+def test_a_purge_removes_the_schemas_with_an_erased_field(rest: IcebergOwner, gateway: Gateway) -> None:
+    email = "ann@example.com"
+    rest.add({"email": email, email: 1}, {"email": "bob@example.com"})
+    rest.add({"email": "bob@example.com", "note": "a"})
+    updates = []
+    gateway.rule = lambda request: updates.extend(request.body["updates"] if request.action == "POST table" else [])
+    assert lake.erase(rest.lake.to, f"email = {email}", purge=True, **rest.options).rows == 1
+    assert "remove-schemas" in [update["action"] for update in updates]
+    assert len(rest.table().schemas()) == len(rest.table().snapshots()) == 1
+    assert email.encode() not in stored_bytes(rest.table().location().removeprefix("file:"))
+    rest.add({"email": "bob@example.com", "amount": 1})
+    assert rest.rows("n", "amount") == [(1, None), (2, None), (3, 1)]
 
 
 def test_a_catalog_that_wants_a_location(rest: IcebergOwner, gateway: Gateway, server: IcebergRest) -> None:
