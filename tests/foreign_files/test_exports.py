@@ -104,7 +104,7 @@ def test_retention(table: Lake, tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_the_current_state(table: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.lake._formats.delta.table.KEPT_SECONDS", 0)
+    monkeypatch.setattr("headwater.lake._formats.delta.transaction.KEPT_SECONDS", 0)
     monkeypatch.setattr("headwater.lake._formats.iceberg.transaction.KEPT_SECONDS", 0)
     foreign = ForeignFiles()
     for n in range(5):
@@ -174,7 +174,7 @@ def test_a_file_that_is_saved_during_a_merge(directory: Lake, monkeypatch: pytes
     assert others == {"new.txt": b"new", "notes.txt": b"second version", ".DS_Store": b"first version"}
 
 
-@pytest.mark.parametrize("step", ["file_writer.FileWriter.close", "local.LocalStore.move_all"])
+@pytest.mark.parametrize("step", ["file_writer.FileWriter.close", "local.LocalStore.move"])
 def test_the_leftovers_of_a_killed_export(directory: Lake, step: str) -> None:
     code = f"""
 import os, sys, headwater

@@ -140,8 +140,7 @@ def test_replaced_files_are_deleted_later(
     new_lake: Callable[..., Lake], format: str, kept_seconds: int, count: int
 ) -> None:
     table = new_lake(format)
-    module = "iceberg.transaction" if format == "iceberg" else "delta.table"
-    with patch(f"headwater.lake._formats.{module}.KEPT_SECONDS", kept_seconds):
+    with patch(f"headwater.lake._formats.{format}.transaction.KEPT_SECONDS", kept_seconds):
         for step in range(5):
             send(table, (1, {"v": step}))
             table.export(current_state=True)

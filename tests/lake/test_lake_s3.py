@@ -171,6 +171,6 @@ def test_conditions_moves_and_names(monkeypatch: pytest.MonkeyPatch) -> None:
         opened.read()
     odd = "day=1/ä +%20#?"
     for source, target in [("file", odd), ("file", odd), (odd, f"{odd}2")]:
-        store.move(source, target)
+        store.move({target: source})
     assert (store.paths(), store.read(f"{odd}2")) == ({f"{odd}2"}, b"two")
     assert (store.names(""), store.names("day=1", "ä"), store.names("day=1", "b")) == (["day=1"], [f"{odd[6:]}2"], [])

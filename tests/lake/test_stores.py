@@ -92,7 +92,7 @@ def test_files(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
                 store.write_if("file", b"three", outdated)
     odd = "day=1/ä +%20#&"
     for source, target in [("file", odd), ("file", odd)]:
-        store.move(source, target)
+        store.move({target: source})
     store.write("empty", b"")
     assert store.paths() == {odd, "empty", "_headwater/format"}
     assert (store.names("", "d"), store.names("day=1", "ä"), store.names("day=1", "b")) == (["day=1"], [odd[6:]], [])
@@ -112,8 +112,8 @@ def test_files(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.slow
 def test_a_large_file(place: Place, tmp_path: Path) -> None:
     (local := tmp_path / "large").write_bytes(content := random.Random(0).randbytes((16 << 20) + 5))
-    (store := store_at(place.new())).upload(local, "large")
-    store.move("large", "moved")
+    (store := store_at(place.new())).upload({"large": local})
+    store.move({"moved": "large"})
     assert store.paths() == {"moved"}
     assert store.read("moved") == content
 

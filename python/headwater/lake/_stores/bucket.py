@@ -6,7 +6,7 @@ import errno
 import io
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import IO, TypeVar, cast
@@ -116,13 +116,15 @@ class BucketStore(Store):
         except FileNotFoundError:
             raise ConflictError from None
 
-    def upload(self, local: Path, path: str) -> None:
-        self._call(self._client.upload, path, local)
+    def upload(self, files: Mapping[str, Path]) -> None:
+        for path, local in files.items():
+            self._call(self._client.upload, path, local)
 
-    def move(self, source: str, path: str) -> None:
-        with suppress(FileNotFoundError):
-            self._call(self._client.copy, source, path)
-        self.delete(source)
+    def move(self, sources: Mapping[str, str]) -> None:
+        for path, source in sources.items():
+            with suppress(FileNotFoundError):
+                self._call(self._client.copy, source, path)
+            self.delete(source)
 
     def delete(self, path: str) -> None:
         self._call(self._client.delete, path)

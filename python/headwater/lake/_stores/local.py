@@ -47,7 +47,7 @@ class LocalStore(Store):
 
     @cached_property
     def has_links(self) -> bool:
-        """Whether the file system has hard links. Those without report many different errors."""
+        """Whether the file system has hard links. Any error counts as no, because file systems differ in theirs."""
         with scratch_file(self.scratch) as file, scratch_file(self.scratch) as link:
             file.write_bytes(b"")
             try:
@@ -159,10 +159,7 @@ class LocalStore(Store):
                 raise ConflictError from None
         sync(target.parent)
 
-    def upload(self, local: Path, path: str) -> None:
-        self.upload_all({path: local})
-
-    def upload_all(self, files: Mapping[str, Path]) -> None:
+    def upload(self, files: Mapping[str, Path]) -> None:
         folders = {(self.root / path).parent for path in files}
         self._make_folders(folders)
         for path, local in files.items():
@@ -170,10 +167,7 @@ class LocalStore(Store):
         for folder in folders:
             sync(folder)
 
-    def move(self, source: str, path: str) -> None:
-        self.move_all({path: source})
-
-    def move_all(self, sources: Mapping[str, str]) -> None:
+    def move(self, sources: Mapping[str, str]) -> None:
         # Without locks, another writer may move the files or delete their folders meanwhile.
         targets = {self.root / path: self.root / source for path, source in sources.items()}
         folders = [*dict.fromkeys(target.parent for target in targets)]

@@ -1,4 +1,4 @@
-"""Directories for unfinished files. Each is locked while it is in use, so that those of killed processes can go."""
+"""Directories for unfinished files. Each is locked while in use, so an unlocked one is left from a killed process."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def remove_unfinished(parent: Path) -> None:
         is_own = is_own_name(other.name.removeprefix(UNFINISHED), UNFINISHED) and not other.is_symlink()
         if is_own and other.name not in _scratch_in_use:
             with suppress(OSError, ConflictError), locked_directory(other, waits=False) as is_locked:
-                # Without locks, only clean up inside a table, which has one writer. Other tables have their own.
+                # Without locks, it could be in use, unless it is inside the table, which then has only one writer.
                 if is_locked or parent.name == OWN_FOLDER:
                     Scratch(other).remove()
 
@@ -85,7 +85,7 @@ def scratch_directory(parent: Path | None) -> Iterator[Scratch]:
             _scratch_in_use.add(path.name)
             stack.callback(_scratch_in_use.discard, path.name)
             path.mkdir(mode=0o700)
-            # Until it is locked, another process can take it for that of a killed one.
+            # Until it is locked, another process may remove it as a leftover. Then try a new name.
             with suppress(FileNotFoundError, ConflictError):
                 stack.enter_context(locked_directory(path))
                 break

@@ -57,33 +57,23 @@ class Store(ABC):
         """Writes a file that has the `expected` content (None: is absent), or raises `ConflictError`."""
 
     @abstractmethod
-    def upload(self, local: Path, path: str) -> None:
-        """Stores a local file that has been synced. The local file may be gone afterwards."""
+    def upload(self, files: Mapping[str, Path]) -> None:
+        """Stores synced local files at these paths, in any order. The local files may be gone afterwards."""
 
     @abstractmethod
-    def move(self, source: str, path: str) -> None:
-        """Moves a file, unless it is gone."""
+    def move(self, sources: Mapping[str, str]) -> None:
+        """Gives files these paths, in any order. Skips a source that is gone."""
 
     @abstractmethod
     def delete(self, path: str) -> None:
         """Deletes a file, unless it is gone."""
-
-    def upload_all(self, files: Mapping[str, Path]) -> None:
-        """Like `upload` for each path. The files can become durable in any order."""
-        for path, local in files.items():
-            self.upload(local, path)
-
-    def move_all(self, sources: Mapping[str, str]) -> None:
-        """Like `move` for each path. The moves can become durable in any order."""
-        for path, source in sources.items():
-            self.move(source, path)
 
     def delete_if_empty(self, folder: str) -> None:
         """Deletes a folder and its outer levels, unless they have files or are gone. A bucket has no empty folders."""
         return
 
     def locked(self, folder: str) -> AbstractContextManager[object]:
-        """Excludes other writers, where the store has locks. Needed to replace a file of `folder` with `write_if`."""
+        """Excludes other writers if the store has locks, and first runs `recover` for a folder."""
         return nullcontext()
 
     def recover(self, folder: str) -> None:

@@ -1,4 +1,4 @@
-"""Collects the files of one commit, checks them, and commits them. `committing` is the entry."""
+"""Collects the files of one commit, checks them, and commits them. Callers use `committing`."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ class Commit:
     def _discard(self) -> None:
         """Deletes the files of a rejected commit, which may have rows that the other writer has erased.
 
-        A repeated request can be rejected by its own first attempt, so the files that the table now lists stay.
+        A request that was sent twice can conflict with itself after it has succeeded. So keep the listed files.
         """
         if uploads := self._transaction.uploads:
             self._table.refresh()

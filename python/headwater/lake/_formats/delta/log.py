@@ -29,7 +29,7 @@ deltalake = require("deltalake", "delta")
 LOG = "_delta_log"
 DOWNLOADS_MAX = 8
 CHECKPOINT_COMMITS = 100
-# The entries and the checkpoints in it.
+# The names of entries and of checkpoints.
 LOG_FILE = re.compile(r"[0-9]{20}\.(json|checkpoint(\.[0-9]+\.[0-9]+)?\.parquet)")
 # Spark also writes a checksum for each version.
 CHECKSUM_FILE = re.compile(r"[0-9]{20}\.crc")
@@ -101,7 +101,7 @@ class DeltaLog:
                     self.store.write(f"{LOG}/{file.name}", file.read_bytes())
 
     def maintain(self, version: int, properties: Mapping[str, str]) -> None:
-        """Follows a commit. From time to time, it writes a checkpoint and deletes the expired files."""
+        """After every `CHECKPOINT_COMMITS` commits, writes a checkpoint and deletes the expired files."""
         if not version or version % CHECKPOINT_COMMITS:
             return
         self.checkpoint(version)

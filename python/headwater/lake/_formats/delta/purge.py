@@ -1,4 +1,4 @@
-"""Removes from the log of a Delta table what its earlier versions tell about erased rows.
+"""Removes the traces of erased rows from the log of a Delta table.
 
 These are the folders and statistics of deleted files, earlier columns, and the conditions of other programs. The
 entries are rewritten. Deleting them would let a slow writer commit one of their versions again, which no reader would
@@ -25,7 +25,7 @@ _COMPACTED_FILE = re.compile(r"[0-9]{20}\.[0-9]{20}\.compacted\.json")
 
 
 class Remaining(NamedTuple):
-    """What the log may still tell."""
+    """What the log may keep."""
 
     paths: Collection[str]
     # The names and the values of the columns of each partition, without nulls.
@@ -79,7 +79,7 @@ def _purged_files(history: DeltaLog, version: Version, remaining: Remaining) -> 
 
 
 def _purged(action: Action, version: Version, remaining: Remaining) -> Action | None:
-    """Returns None if nothing stays. In a checkpoint, an action has all kinds, and a map is a list of pairs."""
+    """Returns None to drop the action. In a checkpoint, it has a key for every kind, and maps are lists of pairs."""
     kind = next((kind for kind, content in action.items() if content), None)
     if kind is None:
         return action

@@ -1,11 +1,10 @@
-"""Lists the files of a Delta table, and makes its commits."""
+"""Loads a Delta table, lists its files, and finds those that it no longer needs."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import date
-from functools import partial
 from typing import Any
 from urllib.parse import unquote
 
@@ -13,23 +12,19 @@ import pyarrow as pa
 
 from headwater._headwater import TableColumns
 from headwater.errors import MisuseError
-from headwater.lake._formats.delta.actions import Action, check_features
-from headwater.lake._formats.delta.entries import EntryBuilder, plain_value
+from headwater.lake._formats.delta.actions import Action
 from headwater.lake._formats.delta.log import LOG, DeltaLog, commit_info
 from headwater.lake._formats.delta.purge import Remaining, purge
+from headwater.lake._formats.delta.transaction import DeltaTransaction, plain_value
 from headwater.lake._formats.delta.version import Version, VersionReader
-from headwater.lake._formats.errors import HAS_DELETES, unsupported_error
+from headwater.lake._formats.errors import HAS_DELETES
 from headwater.lake._formats.in_store import StoreStorage, TableInStore
-from headwater.lake._formats.shared import KEPT_SECONDS
-from headwater.lake._formats.shared.partitioner import SharedPartitioner
-from headwater.lake._formats.shared.partitioning import PartitionField
 from headwater.lake._formats.shared.schema import SharedSchema
 from headwater.lake._formats.shared.table import SharedTable
 from headwater.lake._state.partitioning import value_text
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import Store
-from headwater.lake._tables.files import DataFile, NewFile, Obstacle, Storage
-from headwater.lake._tables.folders import check_empty_text
+from headwater.lake._tables.files import DataFile, Obstacle, Storage
 from headwater.lake._tables.table import EPOCH, Constants, Transaction
 
 
@@ -107,17 +102,16 @@ class DeltaTable(TableInStore, SharedTable):
         self.store.recover(LOG)
 
     def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
-        check_features(self.name, self.version.protocol, self.version.metadata)
-        for name in self.version.partition_columns:
-            type = self.schema.columns.field(name).type
-            if not (pa.types.is_integer(type) or type in (pa.string(), pa.date32(), pa.bool_())):
-                reason = f"it is partitioned by `{name}`, which is not text, an integer, a date or a boolean"
-                raise unsupported_error(self.name, reason)
-        return _DeltaTransaction(self, state, deletes_replaced=deletes_replaced)
+        return DeltaTransaction(self, state, deletes_replaced=deletes_replaced)
 
     def deletion_vectors(self, files: Sequence[DataFile]) -> dict[str, Action]:
         """Returns the deletion vectors of at least these files, by their path."""
         return _deletion_vectors(self._add_actions()) if any(file.obstacle == HAS_DELETES for file in files) else {}
+
+    def append(self, actions: list[Action], after: Version) -> None:
+        """Commits the entry that leads to a version, or raises `ConflictError`."""
+        self.version = replace(after, entry=self.log.append(after.number, actions))
+        self.log.maintain(after.number, after.properties)
 
     def unused_paths(self) -> set[str]:
         """Returns our files that no version has listed during `delta.deletedFileRetentionDuration`."""
@@ -140,57 +134,6 @@ class DeltaTable(TableInStore, SharedTable):
         purge(self.log, self.version, Remaining(paths, partitions, {record.offset, record.timestamp}))
 
 
-class _DeltaTransaction(Transaction):
-    def __init__(self, table: DeltaTable, state: State, *, deletes_replaced: bool) -> None:
-        self._table = table
-        self._deletes_replaced = deletes_replaced
-        kept_seconds = KEPT_SECONDS if deletes_replaced else None
-        self._builder = EntryBuilder(table.version, state, kept_seconds)
-        self.columns = TableColumns(self._builder.layout.columns)
-        self.file_columns = TableColumns(self._builder.file_schema)
-        fields = [
-            PartitionField((name,), "identity", partial(_stored_value, state, name))
-            for name in self._builder.partition_columns
-        ]
-        self.partitioner = SharedPartitioner(table.schema, state, fields)
-
-    def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
-        if state.current and self._is_set("delta.enableChangeDataFeed"):
-            raise MisuseError(
-                f"the change feed of `{self._table.name}` would report unchanged rows, because an export of the "
-                "current state writes no change files",
-                hint="unset its property `delta.enableChangeDataFeed`, and read the changes from the topic",
-            )
-        if removed and self._is_set("delta.appendOnly"):
-            raise MisuseError(
-                f"cannot remove files from the append-only table `{self._table.name}`",
-                hint="unset its property `delta.appendOnly`",
-            )
-        is_merge = state == self._table.state and any(file.replaces for file in files)
-        unused = self._table.unused_paths() if (self._deletes_replaced or is_merge) and self._table.state else ()
-        rewritten = [file for file in files if file.replaces]
-        if self._table.state and not (state.current or removed) and 0 < len(rewritten) < len(files):
-            # All files of an entry must have the same `dataChange`, and streams must only get the new rows.
-            self._write_entry(replace(state, position=self._table.state.position), rewritten, ())
-            files = [file for file in files if not file.replaces]
-        self._write_entry(state, files, removed)
-        # Deleting is safe only now: another exporter that had just uploaded one of these files can no longer commit it.
-        self._table.storage.delete(unused)
-
-    def _is_set(self, name: str) -> bool:
-        return str(self._table.version.properties.get(name)).lower() == "true"
-
-    def _write_entry(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile]) -> None:
-        table = self._table
-        table.store.claim(table.format)
-        vectors = table.deletion_vectors(removed)
-        actions, uploads, after = self._builder.entry(table.version, state, files, removed, vectors)
-        self.uploads = [*self.uploads, *uploads]
-        table.store.upload_all(uploads)
-        table.version = replace(after, entry=table.log.append(after.number, actions))
-        table.log.maintain(after.number, after.properties)
-
-
 def _deletion_vectors(added: pa.Table) -> dict[str, Action]:
     if "deletion_vector" not in added.column_names:
         return {}
@@ -207,14 +150,6 @@ def _removed_files(table: Any) -> set[str]:
 def _both_spellings(paths: set[str]) -> set[str]:
     """Whether `vacuum` decodes the paths of the log depends on its version."""
     return {*paths, *map(unquote, paths)}
-
-
-def _stored_value(state: State, column: str, value: Any) -> Any:
-    """Returns the value of a partition. In the log, empty text means null."""
-    if value == "":
-        check_empty_text(state, column)
-        return None
-    return value
 
 
 def _number(value: object) -> Any:

@@ -47,7 +47,7 @@ class Version:
     number: int = -1
     metadata: Action = field(default_factory=dict)
     protocol: Action = field(default_factory=dict)
-    # Its entry in the log. It differs if the table was deleted and created again.
+    # Its entry in the log, which shows whether the table has been deleted and created again.
     entry: bytes | None = None
     # The state as the log has it. `schema.state` also reflects what other programs have done to the columns.
     stored_state: State | None = None

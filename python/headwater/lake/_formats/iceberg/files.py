@@ -162,7 +162,7 @@ class _Upload:
             if not self._file.closed:
                 self._target.size = self._file.tell()
                 self._file.close()
-                self._target.store.upload(self._local, self._target.path)
+                self._target.store.upload({self._target.path: self._local})
 
     def __enter__(self) -> _Upload:
         return self

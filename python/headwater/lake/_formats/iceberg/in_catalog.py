@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import shutil
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
 from pyiceberg import exceptions
 from pyiceberg.catalog import Catalog
@@ -23,7 +23,7 @@ from headwater.lake._errors import ConflictError
 from headwater.lake._formats.iceberg.catalogs import create_table, open_catalog
 from headwater.lake._formats.iceberg.columns import new_table
 from headwater.lake._formats.iceberg.glue import for_commits
-from headwater.lake._formats.iceberg.table import IcebergTable, local_path
+from headwater.lake._formats.iceberg.table import IcebergStorage, IcebergTable
 from headwater.lake._formats.iceberg.transaction import FORMAT_VERSION_MAX, IcebergTransaction
 from headwater.lake._formats.iceberg.updates import Updates
 from headwater.lake._formats.shared import STATE_PROPERTY
@@ -38,17 +38,11 @@ CREDENTIALS_SECONDS = 5.0
 ERROR_PROPERTY = "headwater.error"
 
 
-class _CatalogStorage(Storage):
+class _CatalogStorage(IcebergStorage):
     """Its paths are locations."""
 
     def __init__(self, table: IcebergTable) -> None:
         self._table = table
-
-    def open(self, file: DataFile) -> IO[bytes]:
-        return self._table.open_file(file)
-
-    def local_path(self, file: DataFile) -> Path | None:
-        return local_path(file)
 
     def own_paths(self) -> set[str]:
         return set()
@@ -67,8 +61,9 @@ class _CatalogStorage(Storage):
 
 class IcebergInCatalog(IcebergTable):
     def __init__(self, name: str, catalog: Catalog | str, storage_options: StorageOptions) -> None:
+        self.name = name
         self._catalog = open_catalog(catalog, storage_options)
-        super().__init__(name, self._catalog.properties)
+        self._settings = self._catalog.properties
         self._loaded_at = 0.0
 
     @property
@@ -127,10 +122,11 @@ class IcebergInCatalog(IcebergTable):
     def data_location(self, path: str) -> str:
         return self.loaded.location_provider().new_data_location(path.removeprefix("data/"))
 
-    def upload(self, local: Path, location: str) -> None:
-        # The name is unique, and looking for it first would need the right to list files.
-        with local.open("rb") as source, self.io().new_output(location).create(overwrite=True) as target:
-            shutil.copyfileobj(source, target)
+    def upload(self, files: Mapping[str, Path]) -> None:
+        for location, local in files.items():
+            # The name is unique, and looking for it first would need the right to list files.
+            with local.open("rb") as source, self.io().new_output(location).create(overwrite=True) as target:
+                shutil.copyfileobj(source, target)
 
     def deletable(self, *, deletes_replaced: bool) -> Callable[[str], bool] | None:
         # The maintenance of the catalog expires the snapshots of other tables.

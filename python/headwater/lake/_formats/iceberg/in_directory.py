@@ -7,10 +7,9 @@ The layout is that of Iceberg's Hadoop tables, which Spark, DuckDB and pyiceberg
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from posixpath import basename
-from typing import IO
 
 from pyiceberg.catalog.noop import NoopCatalog
 from pyiceberg.table import Table as PyIcebergTable
@@ -23,7 +22,7 @@ from headwater.lake._errors import ConflictError
 from headwater.lake._formats.iceberg.columns import new_table
 from headwater.lake._formats.iceberg.files import Buckets, TableFileIO
 from headwater.lake._formats.iceberg.snapshots import expired_snapshots
-from headwater.lake._formats.iceberg.table import IcebergTable, local_path
+from headwater.lake._formats.iceberg.table import IcebergStorage, IcebergTable
 from headwater.lake._formats.iceberg.transaction import IcebergTransaction
 from headwater.lake._formats.iceberg.updates import Updates, snapshot_removal
 from headwater.lake._formats.in_store import StoreStorage, TableInStore
@@ -41,18 +40,12 @@ HINT = "metadata/version-hint.text"
 SNAPSHOTS_MAX = 100
 
 
-class _DirectoryStorage(StoreStorage):
+class _DirectoryStorage(IcebergStorage, StoreStorage):
     def __init__(self, table: IcebergDirectory) -> None:
-        # A tag or a second branch asks to keep the files of its snapshot.
-        is_ours = table.version.table is not None and len(table.loaded.metadata.refs) <= 1
-        super().__init__(table.store, table.id if is_ours else None, table.in_store)
+        # A tag or a second branch still needs files that the current snapshot lacks.
+        may_delete = table.version.table is not None and len(table.loaded.metadata.refs) <= 1
+        super().__init__(table.store, table.id if may_delete else None, table.in_store)
         self._table = table
-
-    def open(self, file: DataFile) -> IO[bytes]:
-        return self._table.open_file(file)
-
-    def local_path(self, file: DataFile) -> Path | None:
-        return local_path(file)
 
     def delete(self, paths: Iterable[str], *, keeping: Iterable[DataFile] = ()) -> None:
         super().delete(map(self._in_store, paths), keeping=keeping)
@@ -60,8 +53,7 @@ class _DirectoryStorage(StoreStorage):
 
 class IcebergDirectory(TableInStore, IcebergTable):
     def __init__(self, store: Store, storage_options: StorageOptions) -> None:
-        TableInStore.__init__(self, store)
-        IcebergTable.__init__(self, store.location, {})
+        super().__init__(store)
         self._io = TableFileIO(Buckets(storage_options, store if isinstance(store, BucketStore) else None).properties())
 
     @property
@@ -118,8 +110,8 @@ class IcebergDirectory(TableInStore, IcebergTable):
     def data_location(self, path: str) -> str:
         return f"{self.name}/{path}"
 
-    def upload(self, local: Path, location: str) -> None:
-        self.store.upload(local, self.in_store(location))
+    def upload(self, files: Mapping[str, Path]) -> None:
+        self.store.upload({self.in_store(location): local for location, local in files.items()})
 
     def deletable(self, *, deletes_replaced: bool) -> Callable[[str], bool]:
         return lambda location: deletes_replaced or is_own_data_path(self.id, self.in_store(location))

@@ -21,31 +21,24 @@ from pyiceberg.utils.properties import property_as_bool
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.iceberg.catalogs import catalog_errors
-from headwater.lake._formats.iceberg.snapshots import (
-    delete_unused_files,
-    recent_snapshots,
-)
+from headwater.lake._formats.iceberg.snapshots import delete_unused_files, recent_snapshots
 from headwater.lake._formats.iceberg.updates import Updates, schema_removal, snapshot_removal, unchanged_head
 from headwater.lake._formats.iceberg.version import IcebergSchema, Version, list_files, read_version
 from headwater.lake._formats.shared.schema import SharedSchema
 from headwater.lake._formats.shared.table import SharedTable
 from headwater.lake._messages import listed
-from headwater.lake._tables.files import DataFile
+from headwater.lake._tables.files import DataFile, Storage
 
 
 class IcebergTable(SharedTable):
-    """`settings` are those of its catalog. Errors do not show their secrets."""
-
     format = "iceberg"
-
-    def __init__(self, name: str, settings: Mapping[str, Any]) -> None:
-        self.name = name
-        self.version = Version(None, IcebergSchema.of(name))
-        self._settings = settings
+    version = Version(None, IcebergSchema.of(""))
+    # The settings of its catalog, whose secrets no error may show.
+    _settings: Mapping[str, Any] = {}
 
     @abstractmethod
     def _load(self) -> PyIcebergTable | None:
-        """Returns the newest version, without using it."""
+        """Returns the newest version, but does not make it the loaded one."""
 
     @abstractmethod
     def _send(self, table: PyIcebergTable, updates: Updates, denied: str) -> None:
@@ -60,8 +53,8 @@ class IcebergTable(SharedTable):
         """Returns the location of a new file, whose path begins with `data/`."""
 
     @abstractmethod
-    def upload(self, local: Path, location: str) -> None:
-        """Stores a file at a `data_location`, which `storage` can also delete."""
+    def upload(self, files: Mapping[str, Path]) -> None:
+        """Stores local files, each at a `data_location`."""
 
     @abstractmethod
     def deletable(self, *, deletes_replaced: bool) -> Callable[[str], bool] | None:
@@ -89,12 +82,6 @@ class IcebergTable(SharedTable):
         """Returns the client for the files, with valid credentials."""
         return self.loaded.io
 
-    def open_file(self, file: DataFile) -> IO[bytes]:
-        """Opens a file by its location, which another program may have chosen outside the table."""
-        with self.errors(), suppress(FileNotFoundError):
-            return cast("IO[bytes]", self.io().new_input(file.path).open())
-        raise FileNotFoundError(file.path)
-
     def errors(
         self, action: str = "read", denied: str = "ask for the right to read it"
     ) -> AbstractContextManager[None]:
@@ -121,7 +108,7 @@ class IcebergTable(SharedTable):
         self._use(self._load())
 
     def _use(self, table: PyIcebergTable | None) -> None:
-        # The table is known before its state is read, so that an error hides its credentials.
+        # Set the table first, because `errors` needs its credentials to hide them.
         self.version = Version(table, IcebergSchema.of(self.name))
         if table:
             with self.errors():
@@ -169,6 +156,16 @@ class IcebergTable(SharedTable):
             self._forget_metadata(self.loaded)
 
 
-def local_path(file: DataFile) -> Path | None:
-    path = Path(file.path.removeprefix("file://"))
-    return path if path.is_absolute() else None
+class IcebergStorage(Storage):
+    """Finds a file by its location, which another program may have chosen outside the table."""
+
+    _table: IcebergTable
+
+    def open(self, file: DataFile) -> IO[bytes]:
+        with self._table.errors(), suppress(FileNotFoundError):
+            return cast("IO[bytes]", self._table.io().new_input(file.path).open())
+        raise FileNotFoundError(file.path)
+
+    def local_path(self, file: DataFile) -> Path | None:
+        path = Path(file.path.removeprefix("file://"))
+        return path if path.is_absolute() else None

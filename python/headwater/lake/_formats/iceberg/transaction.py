@@ -124,7 +124,7 @@ class IcebergTransaction(Transaction):
         for sequence_number, (operation, state, added, removed) in enumerate(
             steps, self._metadata.next_sequence_number()
         ):
-            entries = [self._uploaded(file, state) for file in added]
+            entries = self._upload(added, state)
             rows += sum(file.rows for file in added) - sum(file.rows for file in removed)
             position = state.position.to_json() | {"retypings": retypings, "rows": rows}
             writer = SnapshotWriter(self._with_metadata(self._metadata), head, sequence_number)
@@ -140,14 +140,17 @@ class IcebergTransaction(Transaction):
             ]
         return Updates(tuple(changes))
 
-    def _uploaded(self, file: NewFile, state: State) -> manifest.DataFile:
-        """Stores a file, and returns its entry."""
-        path = new_data_path(str(self._metadata.table_uuid), f"data/{state.folder_path(file.folder)}")
-        # The upload may take the local file away.
-        entry = manifest_entry(file, self._table.data_location(path), self._layout.columns, self._metadata)
-        self._table.upload(file.local, entry.file_path)
-        self.uploads.append(entry.file_path)
-        return entry
+    def _upload(self, files: Sequence[NewFile], state: State) -> list[manifest.DataFile]:
+        """Stores files, and returns their entries."""
+        located = {}
+        for file in files:
+            path = new_data_path(str(self._metadata.table_uuid), f"data/{state.folder_path(file.folder)}")
+            located[self._table.data_location(path)] = file
+        # The upload may take the local files away.
+        entries = [manifest_entry(file, at, self._layout.columns, self._metadata) for at, file in located.items()]
+        self._table.upload({at: file.local for at, file in located.items()})
+        self.uploads += located
+        return entries
 
     def _with_metadata(self, metadata: TableMetadata) -> PyIcebergTable:
         """Returns the table as it will be, with credentials that are not too old. It is never committed to."""

@@ -53,7 +53,7 @@ class ManifestFile:
         target = _final_folder(self.manifest.state)
         self.store.write(target + RESERVED, b"")
         self.store.delete(self.folder + RESERVED)
-        self.store.move(self.folder + MANIFEST, target + MANIFEST)
+        self.store.move({target + MANIFEST: self.folder + MANIFEST})
         # A rename does nothing if both names belong to the same file.
         self.store.delete(self.folder + MANIFEST)
         self.store.delete_if_empty(self.folder)

@@ -67,7 +67,7 @@ def publish(store: Store, manifest: Manifest, staged: set[str], *, searches_barr
         _replace_files(store, manifest, folder, replacements[folder])
         store.delete_if_empty(folder)
     if additions:
-        store.move_all(additions)
+        store.move(additions)
     _remove_barriers(store, manifest, store.paths() if searches_barriers else set())
     for path in staged:
         store.delete(path)
@@ -110,7 +110,7 @@ def _replace_files(store: Store, manifest: Manifest, folder: str, work: _Replace
     for path in work.deleted:
         store.delete(path)
     for path in sorted(work.staged, reverse=True):
-        store.move(work.staged[path], path)
+        store.move({path: work.staged[path]})
 
 
 def _exchange_folder(store: LocalStore, folder: str, work: _Replacement) -> bool:

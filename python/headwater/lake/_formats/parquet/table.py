@@ -92,7 +92,7 @@ class ParquetDirectory(TableInStore):
             if isinstance(self.store, LocalStore) and not before.is_current():
                 # Report the conflict before the files are moved, so that the caller still has them.
                 raise ConflictError
-            self.store.upload_all(uploads)
+            self.store.upload(uploads)
             before.replace_with(manifest)
             self.refresh()
             self.recover()
