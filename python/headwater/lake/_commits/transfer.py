@@ -89,8 +89,10 @@ class Transfer:
         # Pruning lists all files, so it only happens once per run and day.
         self._pruned_for: date | None = None
         self._expiry = Expiry()
+        # Whether a round of this run has merged files, and whether one has reached its goal.
         self._has_merged = False
         self._has_caught_up = False
+        # Whether the table may store an error, which the next successful round removes.
         self._may_have_failure = True
 
     def _new_feed(self, cluster: ClusterOrFiles, restart_hint: str) -> Feed:
@@ -167,13 +169,14 @@ class Transfer:
 
     def catch_up(self, *, is_following: bool) -> None:
         """Commits the records that exist now."""
+        self._course = replace(self._course, is_following=is_following)
         table = self.open()
         try:
             with interruptible(), storage_errors():
-                self._catch_up(table, is_following)
+                self._catch_up(table)
         except HeadwaterError as error:
             self._may_have_failure = True
-            # The caller of one table sees the error. A wrong argument, or a table that does not exist, needs no note.
+            # Store the error for `status`. If a user sees it at once, a wrong argument or a new table needs no note.
             is_unattended = is_following or self.settings.is_one_of_many
             if not error.retriable and (is_unattended or (table.state and not isinstance(error, MisuseError))):
                 note_failure(table, self.topic, error)
@@ -189,29 +192,30 @@ class Transfer:
             return pin(self._plans.plan(Reading(partitions=state.reading.partitions), state.position.checkpoint))
         return pin(self._plans.plan(Reading(partitions=self._plans.given.partitions), self.settings.read.start))
 
-    def _catch_up(self, table: Table, is_following: bool) -> None:
+    def _catch_up(self, table: Table) -> None:
         if self._must_overwrite and table.state:
-            self._overwrite(table, is_following)
+            self._overwrite(table)
         else:
             self._must_overwrite = False
-            self._run_round(table, is_following)
+            self._run_round(table)
             if not self._has_caught_up:
                 self._report_unstored(table)
         self._has_caught_up = True
-        self._maintain(table, is_following)
+        self._maintain(table)
 
-    def _overwrite(self, table: Table, is_following: bool) -> None:
+    def _overwrite(self, table: Table) -> None:
         checks.check_keeps_rules(table, self._plans.given)
         if self.settings.read.start is None:
             checks.check_has_records(self._feed, table)
         with table.overwriting() as new:
-            self._run_round(new, is_following)
+            self._run_round(new)
         self._must_overwrite = False
         table.refresh()
 
-    def _maintain(self, table: Table, is_following: bool) -> None:
+    def _maintain(self, table: Table) -> None:
         """Removes the expired periods, and merges small files."""
         settings = self.settings
+        is_following = self._course.is_following
         day = self._expiry.first_day or date.today()
         if day != self._pruned_for:
             prune(table, self._expiry.first_day)
@@ -223,9 +227,8 @@ class Transfer:
             if merge_files(table, settings.encoding, only_similar=only_similar, has_warned=self._has_merged):
                 self._has_merged = True
 
-    def _run_round(self, table: Table, is_following: bool) -> None:
+    def _run_round(self, table: Table) -> None:
         """Commits until the table has reached the ends that its topic has now."""
-        self._course = replace(self._course, is_following=is_following)
         loaded = self._begin_round(table)
         self._course = self._course.new_round(loaded)
         while step := self._course.next_step(loaded, partial(ends_at_same_time, self._plans, self._state)):
