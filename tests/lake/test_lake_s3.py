@@ -152,7 +152,7 @@ def test_a_wrong_region_names_the_right_one(proxy: dict[bytes, bytes]) -> None:
 def test_a_large_file_is_uploaded_in_parts_despite_a_failure(proxy: dict[bytes, bytes], tmp_path: Path) -> None:
     (local := tmp_path / "large").write_bytes(content := random.Random(0).randbytes((16 << 20) + 5))
     proxy[b"partNumber=2"] = b"503 Busy"
-    (store := used_store()).upload(local, "large")
+    (store := used_store()).upload({"large": local})
     assert not proxy
     assert store.read("large") == content
     key = f"{store.location.removeprefix('s3://lake/')}/large"

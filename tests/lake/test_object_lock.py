@@ -68,7 +68,7 @@ def test_a_backup(locked, directory):
 
 def test_a_file_in_parts(locked, tmp_path):
     (local := tmp_path / "large").write_bytes(content := random.Random(0).randbytes((16 << 20) + 5))
-    (store := store_at(f"{locked}/parts")).upload(local, "large")
+    (store := store_at(f"{locked}/parts")).upload({"large": local})
     assert store.read("large") == content
 
 
