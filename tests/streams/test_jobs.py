@@ -22,7 +22,14 @@ from support.waiting import until
 pytestmark = pytest.mark.filterwarnings("ignore:.*open transaction", "error:.*value_schema.* has the field")
 
 
+@pytest.fixture
+def through_topics(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Makes a single instance use its repartition topics, as several do."""
+    monkeypatch.setattr("headwater.streams._runner.session.Session._can_bypass", lambda *_: False)
+
+
 @pytest.mark.long
+@pytest.mark.usefixtures("through_topics")
 def test_flights_with_restarts_and_partitions_that_arrive_one_after_another(broker: Broker) -> None:
     # https://github.com/volga-project/volga/issues/169, https://github.com/quixio/quix-streams/issues/1116
     flights, weather = flights_and_weather(3)
@@ -398,6 +405,7 @@ def test_avro_input(broker: Broker) -> None:
     assert result.state().rows() == [("a", 3)]
 
 
+@pytest.mark.usefixtures("through_topics")
 def test_a_batch_that_is_larger_than_a_record_can_be_repartitioned(broker: Broker) -> None:
     texts = pl.Series([random.Random(seed).randbytes(50_000).hex() for seed in range(100)])
     send(broker, "one", events(*(("a", 0, n) for n in range(100))))

@@ -135,7 +135,7 @@ class Stream:
         return self._then(Node("merge", [self._node, *(other._node for other in others)], self.schema, key))
 
     def key_by(self, *columns: str) -> Self:
-        """Makes these columns the key, and moves the rows through a repartition topic. Null is a key like any other.
+        """Makes these columns the key, and moves each row to the instance of its key. Null is a key like any other.
 
         Without columns, all rows form one group, which one instance processes.
         """

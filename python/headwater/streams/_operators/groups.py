@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 import polars as pl
 
@@ -22,6 +23,7 @@ from headwater.streams._operators.rows import (
     HIDDEN,
     ORIGIN,
     RESULT,
+    START,
     TIME,
     identity,
     record_key,
@@ -36,8 +38,14 @@ _ROW = "@@row"
 _SESSION = "@@session"
 _SIZE = "@@size"
 
-# The merged partial results of the groups that a step has changed: before it, and after it.
-_Change = tuple[pl.DataFrame, pl.DataFrame]
+
+class _Change(NamedTuple):
+    """The merged partial results of the groups that a step has changed."""
+
+    before: pl.DataFrame
+    after: pl.DataFrame
+    # The groups of final windows that have begun and closed in this step. No store has them.
+    closed: pl.DataFrame | None = None
 
 
 class Grouping(Node, ABC):
@@ -104,8 +112,11 @@ class Grouping(Node, ABC):
             expired.append(step.stores[name].expire(step.watermark))
         if not self.updaters:
             # The first store has the groups, which expire when their window closes.
-            return self._results(expired[0])
-        return self._updates(step, *change) if change else self.empty
+            closed = expired[0]
+            if change and change.closed is not None:
+                closed = pl.concat([closed[change.closed.columns], change.closed])
+            return self._results(closed)
+        return self._updates(step, change.before, change.after) if change else self.empty
 
     def state(self, stores: Mapping[str, Store]) -> pl.DataFrame:
         return self._visible(self._merge(stores[self.name].rows()).sort(self._groups))
@@ -166,9 +177,18 @@ class Aggregation(Grouping):
         store = step.stores[self.name]
         copies = self._window.copies if self._window else 1
         change: _Change | None = None
-        for part in rows.iter_slices(COPIES_MAX // copies):
-            marked = self._mark_new_values(step, self._assign(part, step.output))
-            after = self._stored(self._merge(self._partials(marked)))
+        parts = list(rows.iter_slices(COPIES_MAX // copies))
+        # What expires in this step needs neither the store nor the changelog, unless another part can add to it.
+        expired_at = step.watermark if len(parts) == 1 else START
+        for part in parts:
+            marked = self._mark_new_values(step, self._assign(part, step.output), expired_at)
+            merged = self._merge(self._partials(marked))
+            closed = None
+            if not self.updaters:
+                needs_store = (self._until > expired_at) | (self._until <= store.until_max)
+                closed = merged.filter(~needs_store)
+                merged = merged.filter(needs_store)
+            after = self._stored(merged)
             before = store.take(after)
             if len(before):
                 after = self._summary.merge(pl.concat([before, after]), [*self._groups, ID, UNTIL])[before.columns]
@@ -178,16 +198,15 @@ class Aggregation(Grouping):
                 step.require_memory(size_bytes, f"the windows of `{self.name}`", "use a longer `every`")
             if change and self.updaters:
                 # Combine the changes of all parts: keep the oldest `before` and the newest `after` of each group.
-                earlier_before, earlier_after = change
-                before = pl.concat([earlier_before, before.join(earlier_after, on=ID, how="anti")])
-                after = pl.concat([earlier_after.join(after, on=ID, how="anti"), after])
-            change = before, after
+                before = pl.concat([change.before, before.join(change.after, on=ID, how="anti")])
+                after = pl.concat([change.after.join(after, on=ID, how="anti"), after])
+            change = _Change(before, after, closed)
         return change
 
     def _stored(self, merged: pl.DataFrame) -> pl.DataFrame:
         return merged.with_columns(identity(merged.schema, self._groups).alias(ID), self._until)
 
-    def _mark_new_values(self, step: Step, rows: pl.DataFrame) -> pl.DataFrame:
+    def _mark_new_values(self, step: Step, rows: pl.DataFrame, expired_at: int) -> pl.DataFrame:
         """For each distinct count, marks one row of each value that its group has not seen."""
         for name, aggregate in self._summary.distinct.items():
             store = step.stores[f"{self.name}-distinct"]
@@ -197,7 +216,7 @@ class Aggregation(Grouping):
             values = values.select(_ROW, *columns).cast({column: storable(rows.schema[column])}).unique(columns)
             values = values.select(_ROW, identity(values.schema, columns, pl.lit(name)).alias(ID), self._until)
             values = values.join(store.find(values[ID]), on=ID, how="anti")
-            store.add(values)
+            store.add(values.filter(pl.col(UNTIL) > expired_at))
             is_new = pl.repeat(False, len(rows), eager=True).scatter(values[_ROW].sort(), True)
             rows = rows.with_columns(is_new.alias(is_new_column(name)))
         return rows
@@ -225,7 +244,7 @@ class Sessions(Grouping):
         after = self._stored(self._merge(widened))
         before = parts.drop_nulls(ID)
         store.replace(before, after)
-        return before, after
+        return _Change(before, after)
 
     def _stored(self, merged: pl.DataFrame) -> pl.DataFrame:
         rows = merged.with_columns(self._bucket(), self._until)
@@ -255,7 +274,7 @@ class Subtraction(Grouping):
         before = totals.find(terms[ID]).join(terms, on=ID, how="semi")
         after = self._totals(pl.concat([terms, before[terms.columns].cast(terms.schema)]))
         totals.replace(before, after)
-        return before, after
+        return _Change(before, after)
 
     def _stored(self, rows: pl.DataFrame) -> pl.DataFrame:
         return with_new_ids(self._partials(rows, pl.col(RESULT).alias(BUCKET), self._until))
@@ -294,7 +313,7 @@ class Reaggregation(Grouping):
         old = store.find(pl.concat([new[BUCKET], replaced_buckets]))
         store.replace(old.join(replaced, on=RESULT, how="semi"), new)
         kept = old.join(replaced, on=RESULT, how="anti")
-        return self._merge(old), self._merge(pl.concat([kept, new]))
+        return _Change(self._merge(old), self._merge(pl.concat([kept, new])))
 
     def _stored(self, rows: pl.DataFrame) -> pl.DataFrame:
         return with_new_ids(self._partials(rows, RESULT, self._bucket(), self._until))

@@ -10,10 +10,14 @@ import polars as pl
 from headwater.errors import MisuseError
 from headwater.streams._operators.node import LateRows, Node, Step
 from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, END, KEY, ORIGIN, TIME, identity
-from headwater.streams._operators.store import BUCKET, ID, UNTIL, with_new_ids
+from headwater.streams._operators.store import BUCKET, ID, UNTIL, Store, with_new_ids
 
 _UNMATCHED = "@@unmatched"
 _RIGHT_TIME = "@@right time"
+_ROW = "@@row"
+_NUMBER = "@@number of bucket"
+_JOINED_KEY = "@@joined key"
+_RIGHT_KEY = "@@right key"
 _RIGHT_CLOCK = {name: f"{name} of right" for name in (CLOCK, CLOCK_OFFSET, *ORIGIN)}
 _CELL_BYTES = 8
 
@@ -76,20 +80,20 @@ class StatefulJoin(_Join):
 
     _REMEDY = "use a shorter `within` or a finer key"
 
-    def _candidates(self, step: Step, lefts: pl.DataFrame, rights: pl.DataFrame) -> pl.DataFrame:
-        """Returns the pairs with the same bucket."""
-        self._require_memory(step, lefts, rights)
-        return lefts.join(rights, on=BUCKET)
+    def _candidates(self, step: Step, lefts: pl.DataFrame, rights: pl.DataFrame, bucket: str = BUCKET) -> pl.DataFrame:
+        """Returns the pairs with the same value in the column `bucket`."""
+        self._require_memory(step, lefts, rights, bucket)
+        return lefts.join(rights, on=bucket)
 
-    def _require_memory(self, step: Step, lefts: pl.DataFrame, rights: pl.DataFrame) -> None:
+    def _require_memory(self, step: Step, lefts: pl.DataFrame, rights: pl.DataFrame, bucket: str = BUCKET) -> None:
         pair_bytes = (lefts.width + rights.width) * _CELL_BYTES
         fewer, more = sorted((lefts, rights), key=len)
         partners_max = step.state_bytes_max / max(len(more) * pair_bytes, 1)
         # Counting the pairs takes as long as the join, so try two upper bounds first.
-        if len(fewer) <= partners_max or not (fewer[BUCKET].hash().unique_counts() > partners_max).any():
+        if len(fewer) <= partners_max or not (fewer[bucket].hash().unique_counts() > partners_max).any():
             return
-        left_sizes = lefts.group_by(BUCKET).agg(pl.len(), pl.first(KEY))
-        sizes = left_sizes.join(rights.group_by(BUCKET).len(), on=BUCKET)
+        left_sizes = lefts.group_by(bucket).agg(pl.len(), pl.first(KEY))
+        sizes = left_sizes.join(rights.group_by(bucket).len(), on=bucket)
         sizes = sizes.select(pl.col("len").cast(pl.Int64) * pl.col("len_right"), KEY)
         if len(sizes):
             most, key = sizes.top_k(1, by="len").row(0)
@@ -174,38 +178,35 @@ class WindowJoin(StatefulJoin):
         self.definition = f"{how} on {left.key} and {right.key} within {within_ms} ms, grace {grace_ms} ms"
         self.span_ms = max(within_ms) + grace_ms + 1
         self.delay_ms = self._after_ms + grace_ms
+        lefts = self._stored(left.empty, left, self._after_ms)
         self.stores = {
-            f"{name}-left": self._lefts(left.empty).schema,
+            f"{name}-left": lefts.with_columns(pl.lit(False).alias(_UNMATCHED)).schema,
             f"{name}-right": self._rights(right.empty).schema,
         }
 
     def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
+        left, right = self.parents
         left_store, right_store = (step.stores[name] for name in self.stores)
         results = []
-        # The other rows expire in this step, so they need neither the store nor the changelog.
-        is_kept = pl.col(UNTIL) > step.watermark
-        expiring_rights = []
-        rights = step.output.on_time(batches[1], self._grace_ms, self._late)
+        rights = step.output.on_time(batches[1], self._grace_ms, self._late).drop_nulls(right.key)
+        lefts = step.output.on_time(batches[0], self._grace_ms, self._late)
         if len(rights):
-            rights = rights.drop_nulls(self.parents[1].key)
-            probes = self._probes(rights, self.parents[1], self._after_ms)
-            pairs = self._pairs(step, left_store.find(probes[BUCKET]), self._as_right(probes))
+            pairs = self._pairs(step, self._find(left_store, rights, right, self._after_ms), self._as_right(rights))
             matched = left_store.take(pairs.filter(_UNMATCHED))
             left_store.add(matched.with_columns(pl.lit(False).alias(_UNMATCHED)))
-            rights = self._rights(rights)
-            right_store.add(rights.filter(is_kept))
-            expiring_rights.append(rights.filter(~is_kept))
             results.append(pairs)
-        lefts = step.output.on_time(batches[0], self._grace_ms, self._late)
         if len(lefts):
-            lefts = self._lefts(lefts)
-            probes = self._probes(lefts, self.parents[0], self._before_ms)
-            partners = pl.concat([right_store.find(probes[BUCKET]), *expiring_rights])
-            pairs = self._pairs(step, probes, partners.drop(ID, UNTIL, *self.key))
-            if self._how == "left":
-                lefts = lefts.with_columns((~pl.col(ID).is_in(pairs[ID].implode())).alias(_UNMATCHED))
-            left_store.add(lefts.filter(is_kept))
+            stored = self._find(right_store, lefts, left, self._before_ms).drop(BUCKET, ID, UNTIL)
+            lefts = lefts.with_row_index(_ROW)
+            pairs = self._pairs(step, lefts, pl.concat([stored, self._as_right(rights)]))
+            is_unmatched = ~pl.col(_ROW).is_in(pairs[_ROW].implode()) if self._how == "left" else pl.lit(False)
+            lefts = lefts.with_columns(is_unmatched.alias(_UNMATCHED))
+            # The other rows expire in this step, so they need neither the store nor the changelog.
+            is_kept = self._until(self._after_ms) > step.watermark
+            left_store.add(self._stored(lefts.filter(is_kept), left, self._after_ms))
             results += [pairs, lefts.filter(~is_kept, _UNMATCHED)]
+        if len(rights):
+            right_store.add(self._rights(rights.filter(self._until(self._before_ms) > step.watermark)))
         right_store.expire(step.watermark)
         expired = left_store.expire(step.watermark)
         if len(expired):
@@ -215,27 +216,42 @@ class WindowJoin(StatefulJoin):
         joined = pl.concat([self.empty, *results], how="diagonal")[self.empty.columns]
         return joined.with_columns(pl.col(TIME).alias(CLOCK)).sort(TIME, *ORIGIN)
 
-    def _bucket(self, side: Node, back_ms: int = 0, shift: int = 0) -> pl.Expr:
-        period = (pl.col(TIME) - back_ms) // (self._before_ms + self._after_ms + 1) + shift
-        return identity(side.schema, side.key, period).alias(BUCKET)
+    def _period(self, time: pl.Expr) -> pl.Expr:
+        return time // (self._before_ms + self._after_ms + 1)
 
-    def _probes(self, rows: pl.DataFrame, side: Node, back_ms: int) -> pl.DataFrame:
-        return pl.concat(rows.with_columns(self._bucket(side, back_ms, shift)) for shift in (0, 1))
+    def _bucket(self, side: Node, back_ms: int = 0, shift: int = 0) -> pl.Expr:
+        return identity(side.schema, side.key, self._period(pl.col(TIME) - back_ms) + shift).alias(BUCKET)
+
+    def _find(self, store: Store, rows: pl.DataFrame, side: Node, back_ms: int) -> pl.DataFrame:
+        """Returns the stored rows of the other side that may be partners of these."""
+        rows = rows.filter(pl.col(TIME) + self._grace_ms < store.until_max)
+        return store.find(pl.concat(rows.select(self._bucket(side, back_ms, shift))[BUCKET] for shift in (0, 1)))
 
     def _pairs(self, step: Step, lefts: pl.DataFrame, rights: pl.DataFrame) -> pl.DataFrame:
-        distance = pl.col(_RIGHT_TIME) - pl.col(TIME)
-        return self._candidates(step, lefts, rights).filter(distance.is_between(-self._before_ms, self._after_ms))
+        """Joins by a number for each bucket. Its text would take longer than the join."""
+        is_plain = len(self.key) == 1 and (
+            self.schema[self.key[0]].is_integer() or self.schema[self.key[0]] == pl.String
+        )
+        key = pl.col(self.key[0]) if is_plain else identity(self.schema, self.key)
+        number = pl.col(_JOINED_KEY).hash().reinterpret(dtype=pl.Int64).alias(_NUMBER)
+        lefts = lefts.drop_nulls(self.key).with_columns(key.alias(_JOINED_KEY))
+        lefts = lefts.with_columns(number + self._period(pl.col(TIME) - self._before_ms))
+        probes = pl.concat([lefts, lefts.with_columns(pl.col(_NUMBER) + 1)])
+        rights = rights.with_columns(key.alias(_JOINED_KEY)).with_columns(number + self._period(pl.col(_RIGHT_TIME)))
+        rights = rights.drop(self.key).rename({_JOINED_KEY: _RIGHT_KEY})
+        is_near = (pl.col(_RIGHT_TIME) - pl.col(TIME)).is_between(-self._before_ms, self._after_ms)
+        return self._candidates(step, probes, rights, _NUMBER).filter(
+            is_near, pl.col(_JOINED_KEY) == pl.col(_RIGHT_KEY)
+        )
+
+    def _until(self, ahead_ms: int) -> pl.Expr:
+        return pl.col(TIME) + (ahead_ms + self._grace_ms + 1)
 
     def _stored(self, rows: pl.DataFrame, side: Node, ahead_ms: int) -> pl.DataFrame:
-        until = pl.col(TIME) + (ahead_ms + self._grace_ms + 1)
-        return with_new_ids(rows.with_columns(self._bucket(side), until.alias(UNTIL)))
-
-    def _lefts(self, rows: pl.DataFrame) -> pl.DataFrame:
-        stored = self._stored(rows, self.parents[0], self._after_ms)
-        return stored.with_columns(pl.lit(self._how == "left").alias(_UNMATCHED))
+        return with_new_ids(rows.with_columns(self._bucket(side), self._until(ahead_ms).alias(UNTIL)))
 
     def _rights(self, rows: pl.DataFrame) -> pl.DataFrame:
-        return self._as_right(self._stored(rows, self.parents[1], self._before_ms), ID, UNTIL, *self._right_key())
+        return self._as_right(self._stored(rows, self.parents[1], self._before_ms), BUCKET, ID, UNTIL)
 
-    def _as_right(self, rows: pl.DataFrame, *more: str | pl.Expr) -> pl.DataFrame:
-        return rows.select(*self._right_columns, pl.col(TIME).alias(_RIGHT_TIME), BUCKET, *more)
+    def _as_right(self, rows: pl.DataFrame, *stored: str) -> pl.DataFrame:
+        return rows.select(*self._right_columns, pl.col(TIME).alias(_RIGHT_TIME), *stored, *self._right_key())

@@ -12,6 +12,8 @@ from typing import cast
 
 import polars as pl
 
+from headwater.streams._operators.rows import START
+
 # Every row has a unique id, and the watermark at which it expires. Rows are found by their bucket, or else their id.
 # The id of a row with a bucket is `BUCKET#SUFFIX`, so that the key of a tombstone is enough to find the row.
 ID = "@@id"
@@ -58,6 +60,7 @@ class _Run:
         self.live = pl.repeat(True, len(rows), eager=True)
         self.count = len(rows)
         self.until_min = cast(int, rows[UNTIL].min())
+        self.until_max = cast(int, rows[UNTIL].max())
         strings = sum(dtype in (pl.String, pl.Binary) for dtype in rows.dtypes)
         size_bytes = rows.estimated_size() + self.hashes.estimated_size()
         self.row_bytes = size_bytes / len(rows) + strings * _STRING_VIEW_BYTES
@@ -100,6 +103,11 @@ class Store:
     @property
     def size_bytes(self) -> int:
         return int(sum(run.count * run.row_bytes for run in self._runs))
+
+    @property
+    def until_max(self) -> int:
+        """A time by which all rows expire. Rows of a batch that are later need no search."""
+        return max((run.until_max for run in self._runs), default=START)
 
     def rows(self) -> pl.DataFrame:
         """Returns all rows, in no particular order."""

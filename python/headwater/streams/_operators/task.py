@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
@@ -20,6 +21,20 @@ from headwater.streams._operators.store import Store
 from headwater.streams._operators.tables import ChangeSource
 
 _FORMAT = "4"
+# The input of a step, by partition and node.
+Records = defaultdict[int, dict[Node, pl.DataFrame]]
+
+
+def take_records(output: Output, repartitions: Sequence[Repartition]) -> Records:
+    """Removes the records of these repartition topics from the output, and returns them as a reader would."""
+    records: Records = defaultdict(dict)
+    for node in repartitions:
+        if sent := [rows for topic, rows in output.records if topic == node.topic]:
+            output.records = [(topic, rows) for topic, rows in output.records if topic != node.topic]
+            parts = pl.concat(sent).rename({"key": KEY}).partition_by("partition", as_dict=True)
+            for (partition,), part in parts.items():
+                records[partition][node] = part
+    return records
 
 
 def require_known_format(stored: Mapping[str, str]) -> None:

@@ -8,7 +8,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 
 from headwater import errors
@@ -48,7 +48,6 @@ _FENCED_CODES = (
 )
 
 
-@dataclass(eq=False)
 class ClosingGoal(Goal):
     """A request to catch up, and then to close all windows."""
 

@@ -13,8 +13,6 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 
-import polars as pl
-
 from headwater._clients.types import GroupMetadata, OffsetAndMetadata
 from headwater._headwater import Admin
 from headwater._runtime.waits import Obstacle
@@ -25,7 +23,7 @@ from headwater.streams._operators.node import Node, Output
 from headwater.streams._operators.rows import START
 from headwater.streams._operators.store import Store
 from headwater.streams._operators.tables import ChangeSource
-from headwater.streams._operators.task import JobPlan, Task
+from headwater.streams._operators.task import JobPlan, Records, Task, take_records
 from headwater.streams._runner.changelog import Restoration, changes
 from headwater.streams._runner.definition import Start
 from headwater.streams._runner.progress import waiting_for_cluster
@@ -55,6 +53,7 @@ class Session:
         self._restoration: Restoration | None = None
         self._is_assigned = False
         self._can_purge = True
+        self._bypassed: set[Repartition] = set()
         # Tasks that need a step even without records.
         self._due: set[int] = set()
         # When a partition last had a record, and since when its newest known event time is unchanged.
@@ -114,6 +113,7 @@ class Session:
             self._due = set(self.tasks)
             self._active_at = {}
             self._newest_since = {}
+            self._bypassed = set()
         return True
 
     def step(
@@ -143,14 +143,7 @@ class Session:
             self._due |= self.tasks.keys()
         if not self._due:
             return None
-        tables = {table.node.name: table.store for table in self._tables}
-        tasks = [self.tasks[partition] for partition in sorted(self._due)]
-        self._due = set()
-        for task in tasks:
-            step = task.step(records[task.partition], tables, output, self._settings.state_bytes_max)
-            self._mark_idle_tables(task, step.awaited_times)
-            output.records += [(self._settings.changelog, changed) for changed in changes(task)]
-        self._require_memory()
+        tasks = self._compute(records, output)
         if (seconds := time.monotonic() - began_at) > self._settings.batch_timeout_ms / 1000:
             message = "job %s: a batch took %.0f s and must be repeated; raise `batch_timeout` or lower `batch_size`"
             log.warning(message, self._settings.name, seconds)
@@ -217,8 +210,8 @@ class Session:
             self._restoration.close()
         self._restoration = None
 
-    def _poll(self) -> dict[int, dict[Node, pl.DataFrame]]:
-        records: dict[int, dict[Node, pl.DataFrame]] = defaultdict(dict)
+    def _poll(self) -> Records:
+        records: Records = defaultdict(dict)
         for node, reader in self._readers.items():
             for partition, batch in reader.poll().items():
                 records[partition][node] = batch
@@ -230,6 +223,38 @@ class Session:
                     self.tasks[partition].checkpoint.last_records[node.name] = reader.last_record(partition, offset)
                     self._due.add(partition)
         return records
+
+    def _compute(self, records: Records, output: Output) -> list[Task]:
+        """Runs the tasks that are due, and those that they hand rows to. Returns all these tasks."""
+        tables = {table.node.name: table.store for table in self._tables}
+        bypassed = list(filter(self._can_bypass, self._plan.repartitions))
+        due = self._due
+        self._due = set()
+        changed = set()
+        while due:
+            for partition in sorted(due):
+                task = self.tasks[partition]
+                step = task.step(records[partition], tables, output, self._settings.state_bytes_max)
+                self._mark_idle_tables(task, step.awaited_times)
+                output.records += [(self._settings.changelog, rows) for rows in changes(task)]
+            self._require_memory()
+            changed |= due
+            records = take_records(output, bypassed)
+            due = set(records)
+        return [self.tasks[partition] for partition in sorted(changed)]
+
+    def _can_bypass(self, node: Repartition) -> bool:
+        """Returns whether the rows of a repartition can go straight to their tasks, in the same transaction.
+
+        This instance must have all tasks, so that no other can commit to the topic. It must also have read the topic
+        to its end, because rows and watermarks must not overtake earlier ones.
+        """
+        if node not in self._bypassed and len(self.tasks) == self._plan.count:
+            with waiting_for_cluster():
+                ends = offsets(self._admin, node.topic, list(self.tasks))
+            if all(self.tasks[partition].checkpoint.offsets[node.name] >= end for partition, end in ends.items()):
+                self._bypassed.add(node)
+        return node in self._bypassed
 
     def _commit(self, output: Output, tasks: list[Task], member: GroupMetadata) -> None:
         positions = {}
