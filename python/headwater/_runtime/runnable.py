@@ -148,21 +148,24 @@ class Runnable(ABC, Generic[W, R]):
         """Returns False if the worker has ended before it reached the goal."""
         worker.request(goal)
         try:
-            self._wait(lambda: goal.is_reached or worker.ended.is_set() or time.monotonic() > deadline, display)
+            self._wait(lambda: worker.ended.is_set() or time.monotonic() > deadline, display, goal.reached)
         finally:
             worker.goals.remove(goal)
         if not goal.is_reached and not worker.ended.is_set():
             raise TimedOutError(f"`{worker.name}` has not caught up within the timeout: {self.progress._line()}")
         return goal.is_reached
 
-    def _wait(self, is_over: Callable[[], bool], display: Display[R]) -> None:
+    def _wait(self, is_over: Callable[[], bool], display: Display[R], done: threading.Event | None = None) -> None:
+        """Shows the progress until `is_over`, which is polled, or until `done` is set."""
+        done = done or threading.Event()
         due = 0.0
         while not is_over():
             now = time.monotonic()
             if now >= due:
                 due = now + _DISPLAY_SECONDS
                 display.show(self.progress)
-            time.sleep(_POLL_SECONDS)
+            if done.wait(_POLL_SECONDS):
+                return
 
     @contextmanager
     def _display(self, requested: bool | Callable[[R], object]) -> Iterator[Display[R]]:

@@ -11,7 +11,6 @@ import logging
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from dataclasses import dataclass
 
 from headwater._display import notebook
 from headwater._process.user_warnings import for_caller
@@ -23,11 +22,20 @@ BACKOFF_SECONDS_MAX = 30.0
 _EXIT_SECONDS_MAX = 15
 
 
-@dataclass(eq=False)
 class Goal:
     """A request to catch up. A worker first takes its open goals, then looks up the end of its input."""
 
-    is_reached: bool = False
+    def __init__(self) -> None:
+        self.reached = threading.Event()
+
+    @property
+    def is_reached(self) -> bool:
+        return self.reached.is_set()
+
+    @is_reached.setter
+    def is_reached(self, is_reached: bool) -> None:
+        if is_reached:
+            self.reached.set()
 
 
 def is_temporary(error: BaseException) -> bool:
