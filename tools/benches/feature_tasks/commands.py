@@ -22,7 +22,9 @@ def command(bench: Bench, *arguments: str, stdin: bytes = b"") -> bytes:
 
 
 def kcat(bench: Bench, *arguments: str, stdin: bytes = b"") -> bytes:
-    settings = ["-X", "fetch.queue.backoff.ms=10", "-X", "fetch.wait.max.ms=10"] * ("-C" in arguments)
+    # librdkafka pauses for a second when its queue is full, and Debian's version cannot shorten that.
+    tuning = ["-X", "queued.min.messages=10000000", "-X", "queued.max.messages.kbytes=2000000"]
+    settings = [*tuning, "-X", "fetch.wait.max.ms=10"] if "-C" in arguments else []
     return subprocess.check_output(["kcat", "-q", "-b", bench.address, *settings, *arguments], input=stdin)
 
 
