@@ -1,5 +1,6 @@
 """A polling source reads every row, or says which ones it misses."""
 
+import json
 import random
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
@@ -28,7 +29,7 @@ class Polls:
         with closing(self.source.read(Context("t", self.position, warnings.append))) as batches:
             while rounds < 2:
                 batch = next(batches)
-                ids += [message.key["id"] for message in batch.messages]
+                ids += [json.loads(message.key)["id"] for message in batch.messages]
                 self.position |= loads(dumps(batch.position or {}))
                 rounds += batch.caught_up
         self.lag = batch.lag

@@ -1,5 +1,6 @@
 """The SQL source and the SQL sink, with SQLite and PostgreSQL."""
 
+import json
 import random
 from contextlib import closing
 
@@ -209,7 +210,7 @@ def test_a_full_batch_among_rows_that_are_read_again(sql, monkeypatch, ties_max)
             with closing(source.read(Context("t", position, pytest.fail))) as batches:
                 batch = next(each for each in batches if each.messages or each.caught_up)
             position = batch.position or position
-            sent += [message.key["id"] for message in batch.messages]
+            sent += [json.loads(message.key)["id"] for message in batch.messages]
     assert sent == [2, 4, 6, 1, 3, 7]
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import math
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import date, time
 from decimal import Decimal
@@ -12,7 +13,7 @@ from typing import Any
 
 from headwater._dataframes.variants import loads
 
-__all__ = ["document", "dumps", "loads", "to_bytes"]
+__all__ = ["document", "dumps", "loads", "objects", "to_bytes"]
 
 
 def _text(value: object) -> str:
@@ -30,15 +31,27 @@ def _finite(value: Any) -> Any:
 
 
 _encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_text).encode
+_encode_lines = json.JSONEncoder(separators=("\n", ":"), ensure_ascii=False, allow_nan=False, default=_text).encode
 _encode_plain = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode
 
 
-def dumps(value: Any) -> str:
+def dumps(value: Any, encode: Callable[[Any], str] = _encode) -> str:
     """Encodes bytes as base64, times as ISO 8601, and decimals, NaN and infinities as text."""
     try:
-        return _encode(value)
+        return encode(value)
     except ValueError:
-        return _encode(_finite(value))
+        return encode(_finite(value))
+
+
+def objects(columns: Mapping[str, Sequence[Any]]) -> list[str]:
+    """Returns what `dumps` gives for each row. There must be a row and a column, and no value may be nested.
+
+    A call of the encoder costs as much as twenty values, so there is one for each column. JSON escapes the line breaks
+    in text, so they can separate the values.
+    """
+    texts = [dumps(values, _encode_lines)[1:-1].split("\n") for values in columns.values()]
+    members = ",".join(dumps(name).replace("%", "%%") + ":%s" for name in columns)
+    return list(map(f"{{{members}}}".__mod__, zip(*texts, strict=True)))
 
 
 def document(value: Any) -> str:

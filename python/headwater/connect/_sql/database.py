@@ -19,6 +19,7 @@ from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from decimal import Decimal
+from operator import length_hint
 from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, unquote
@@ -28,13 +29,14 @@ from headwater._runtime.redaction import rewritten
 from headwater._runtime.waits import sleep, wait_while, waiting
 from headwater.connect import _rows
 from headwater.connect._connector import BATCH_BYTES_MAX, Connector
-from headwater.connect._json import document, dumps, loads
+from headwater.connect._json import document, dumps, loads, objects
 from headwater.connect._sql import fingerprint
 from headwater.connect._sql.binary import mark_binary
 from headwater.errors import ConfigError
 
 Row = dict[str, Any]
-Selected = Generator[tuple[str, Row, list[Any], bytes], None, None]
+SelectedRow = tuple[str, str, Sequence[Any], bytes]
+Selected = Generator[SelectedRow, None, None]
 
 # Stands for a parameter in SQL. Unlike `?` and `%s`, it cannot occur in a name.
 MARK = "\0"
@@ -202,7 +204,7 @@ class Database(ABC):
 
     @abstractmethod
     def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> Selected:
-        """Yields each row as JSON, its key, its values of `order` as they work in parameters, and its fingerprint.
+        """Yields each row and its key as JSON, its values of `order` as they work in parameters, and its fingerprint.
 
         `order` is the increasing column and the key. Close the generator soon.
         """
@@ -321,17 +323,8 @@ class Sqlite(Database):
         flags = [name for name, kind in self.columns(table).items() if kind.lower() in ("bool", "boolean")]
         with closing(self.execute(f"select * from {quote_table(table)} {rest}", *parameters)) as cursor:
             names = [column[0] for column in cursor.description]
-            for values in cursor:
-                row = dict(zip(names, values, strict=True))
-                if any(isinstance(row[name], bytes) for name in order):
-                    raise ConfigError("`increasing` and `key` cannot be BLOB columns")
-                binary = [name for name, value in row.items() if isinstance(value, bytes)]
-                at = [row[name] for name in order]
-                for name in flags:
-                    if row.get(name) in (0, 1):
-                        row[name] = bool(row[name])
-                key = {name: row[name] for name in order[1:]}
-                yield mark_binary(dumps(row), binary), key, at, fingerprint.of_row(at, values)
+            for rows in _chunks(cursor):
+                yield from _selected_in_sqlite(rows, names, order, flags)
 
     def fingerprints(
         self, table: str, order: Sequence[str], test: str, rest: str, *parameters: Any
@@ -375,6 +368,42 @@ class Sqlite(Database):
     def column_type(self, kind: str, *, is_key: bool) -> str:
         # A `numeric` column would round two long keys to the same number.
         return "text" if kind == "decimal" and is_key else _SQLITE_TYPES.get(kind, "text")
+
+
+def _chunks(cursor: sqlite3.Cursor) -> Iterator[list[tuple[Any, ...]]]:
+    """Yields the rows in lists that are small beside a batch. `fetchmany` could only limit their number."""
+    rows = []
+    size = 0
+    for row in cursor:
+        rows.append(row)
+        size += sum(map(length_hint, row))
+        if len(rows) == _FETCH_ROWS_MAX or size > BATCH_BYTES_MAX // 16:
+            yield rows
+            rows = []
+            size = 0
+    if rows:
+        yield rows
+
+
+def _selected_in_sqlite(
+    rows: list[tuple[Any, ...]], names: list[str], order: Sequence[str], flags: list[str]
+) -> Iterator[SelectedRow]:
+    """Converts rows a column at a time. `flags` are the boolean columns."""
+    columns: dict[str, Sequence[Any]] = dict(zip(names, zip(*rows, strict=True), strict=True))
+    blobs = {name: values for name, values in columns.items() if bytes in set(map(type, values))}
+    if blobs.keys() & order:
+        raise ConfigError("`increasing` and `key` cannot be BLOB columns")
+    places = list(zip(*(columns[name] for name in order), strict=True))
+    for name in columns.keys() & flags:
+        columns[name] = [bool(value) if value in (0, 1) else value for value in columns[name]]
+    texts = objects(columns)
+    if blobs:
+        texts = [
+            mark_binary(text, [name for name, values in blobs.items() if type(values[at]) is bytes])
+            for at, text in enumerate(texts)
+        ]
+    keys = objects({name: columns[name] for name in order[1:]}) if order[1:] else ["{}"] * len(rows)
+    return zip(texts, keys, places, map(fingerprint.of_row, places, rows), strict=True)
 
 
 def _column_for_sqlite(rows: Sequence[_rows.Row], name: str, kind: str) -> list[Any]:
@@ -512,7 +541,8 @@ class Postgres(Database):
         with closing(self._selected(selected, table, rest, *parameters)) as rows:
             for text, hashes, *at in rows:
                 row = loads(text) if order[1:] else {}
-                yield mark_binary(text, binary), {name: row[name] for name in order[1:]}, at, bytes.fromhex(hashes)
+                key = dumps({name: row[name] for name in order[1:]})
+                yield mark_binary(text, binary), key, at, bytes.fromhex(hashes)
 
     def fingerprints(
         self, table: str, order: Sequence[str], test: str, rest: str, *parameters: Any

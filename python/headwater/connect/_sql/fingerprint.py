@@ -7,7 +7,7 @@ not count, so that an added column changes nothing.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from hashlib import blake2b
 from typing import Any
 from zlib import crc32
@@ -17,15 +17,21 @@ _CHECKSUM_BYTES = 4
 BYTES = _KEY_BYTES + 2 * _CHECKSUM_BYTES
 # The first byte of the key's hash is the bucket.
 BUCKETS = 256
+# Copying a hash is faster than creating one.
+_KEY_HASH = blake2b(digest_size=_KEY_BYTES)
+_pack = struct.Struct(f">{_KEY_BYTES}sII").pack
 
 
-def of_row(order: Sequence[Any], values: tuple[Any, ...]) -> bytes:
+def of_row(order: tuple[Any, ...], values: tuple[Any, ...]) -> bytes:
     """Returns the fingerprint of a row of SQLite. `order` has its increasing value and its key."""
-    end = len(values)
-    while end and values[end - 1] is None:
-        end -= 1
-    key = blake2b(repr(tuple(order[1:])).encode(), digest_size=_KEY_BYTES).digest()
-    return key + struct.pack(">II", crc32(repr(order[0]).encode()), crc32(repr(values[:end]).encode()))
+    if values[-1] is None:
+        end = len(values)
+        while end and values[end - 1] is None:
+            end -= 1
+        values = values[:end]
+    key = _KEY_HASH.copy()
+    key.update(repr(order[1:]).encode())
+    return _pack(key.digest(), crc32(repr(order[0]).encode()), crc32(repr(values).encode()))
 
 
 def in_postgres(increasing: str, key: str) -> str:

@@ -185,11 +185,12 @@ class SqlSink(DatabaseConnector, RowSink):
 
     def parse(self, record: Record) -> Row | None:
         row: Row = super().parse(record)
-        if self.mode == "append" and row.is_tombstone:
+        if row.op is None:
+            if record.headers:
+                restore_binary(row)
+        elif self.mode == "append" and row.is_tombstone:
             self._warn('tombstones are skipped; `mode = "upsert"` deletes their rows')
             return None
-        if row.op is None:
-            restore_binary(row)
         elif row.fields and not row.types:
             self._warn("change events without schemas: decimals and times are stored as they are encoded")
         if self.mode == "upsert":
@@ -232,13 +233,10 @@ class SqlSink(DatabaseConnector, RowSink):
         if truncates and partition_count > 1:
             self._truncate_and_rewind(rows[truncates[-1]], truncations, position)
         first_kept = truncates[-1] + 1 if truncates else 0
-        keyed = [(self._key_of(row), row) for row in rows[first_kept:]]
-        if self._key:
-            self._check_key_fields(keyed)
-            keyed = self._order.in_order(keyed, self._key, self._store.state, order)
+        changes = self._changes(rows[first_kept:], order)
         try:
             with self._store.transaction() as state:
-                bad_rows = self._change_table(latest(keyed), state, partition_count, clears=bool(truncates))
+                bad_rows = self._change_table(changes, state, partition_count, clears=bool(truncates))
                 state.position = position
                 state.lineages = self._decoder.lineages
                 state.truncations = list(map(list, truncations))
@@ -359,10 +357,13 @@ class SqlSink(DatabaseConnector, RowSink):
         # The other row may be the outdated one, so the change must not become a dead letter.
         return PipelineError(f"{place(rows[0].record)}: the change conflicts with another row: {reason}", hint=hint)
 
-    def _key_of(self, row: Row) -> Key:
-        if self._key:
-            return tuple([str(row.fields[name]) for name in self._key])
-        return str(row.record.partition), str(row.record.offset)
+    def _changes(self, rows: list[Row], order: Order) -> Changes:
+        if not self._key:
+            return dict(enumerate(rows))
+        keys = zip(*([str(row.fields[name]) for row in rows] for name in self._key), strict=True)
+        keyed: list[tuple[Key, Row]] = list(zip(keys, rows, strict=True))
+        self._check_key_fields(keyed)
+        return latest(self._order.in_order(keyed, self._key, self._store.state, order))
 
     def _check_key_fields(self, keyed: list[tuple[Key, Row]]) -> None:
         if not keyed:

@@ -9,7 +9,7 @@ the position, so the rows with that value are read again and compared with their
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
@@ -33,7 +33,6 @@ from headwater.connect._sql.database import (
     MARK,
     Database,
     DatabaseConnector,
-    Row,
     Selected,
     await_transactions,
     marks,
@@ -216,7 +215,7 @@ class _Progress:
         # The rows that an earlier round has sent, and this one has not passed yet.
         self.sent = {*(position.get("ties") or ()), *position.get("sent", ())}
 
-    def take(self, rows: Selected) -> tuple[list[str], list[Row], list[bytes], bool]:
+    def take(self, rows: Selected) -> tuple[list[str], list[str], list[bytes], bool]:
         """Returns a batch of the rows that were not sent before, their keys and fingerprints, and if it is full."""
         new: list[str] = []
         keys = []
@@ -224,12 +223,13 @@ class _Progress:
         size = 0
         ties_from = 0
         is_full = False
+        last: Sequence[Any] = self.last
         for text, key, at, fingerprint in rows:
-            if at[:1] != self.last[:1]:
+            if not last or at[0] != last[0]:
                 self._ties = []
-                self.sent = set()
+                self.sent.clear()
                 ties_from = len(new)
-            self.last = at
+            last = at
             if self.sent and (known := digest(text)) in self.sent:
                 self.sent.remove(known)
                 if self._ties is not None:
@@ -244,6 +244,8 @@ class _Progress:
                 break
         else:
             self.sent.clear()
+        if last is not self.last:
+            self.last = list(last)
         if self._ties is not None and len(self._ties) + len(new) - ties_from + len(self.sent) <= TIES_MAX:
             self._ties += map(digest, new[ties_from:])
         else:

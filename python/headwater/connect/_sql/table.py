@@ -15,8 +15,8 @@ from headwater.connect._rows import Row
 from headwater.connect._sql.database import MARK, Database, Postgres, quote, quote_table
 from headwater.connect._sql.state import State
 
-# The values of a row's key as text. When rows are appended, the partition and offset of the record.
-Key = tuple[str, ...]
+# The values of a row's key as text. When rows are appended, the number of the row in its batch.
+Key = tuple[str, ...] | int
 Changes = dict[Key, Row]
 
 _NAME_BYTES_MAX = 63
