@@ -109,7 +109,6 @@ def to_pandas(table: Any) -> Any:
     import pandas as pd
     import pyarrow as pa
 
-    # Each `insert` takes time for all columns, so pyarrow makes the nullable integers, of which there can be thousands.
     nullable = []
     exact = {}
     for index, (field, column) in enumerate(zip(table.schema, table.columns, strict=True)):
@@ -124,12 +123,16 @@ def to_pandas(table: Any) -> Any:
         elif any(pa.types.is_temporal(kind) or kind in (pa.string_view(), pa.binary_view()) for kind in nested):
             # pyarrow would turn lists into NumPy arrays, which have no time zones and no views.
             exact[index] = pd.Series(column.to_pylist(), dtype=object)
-    others = dates.as_timestamps(table.select([index for index in range(table.num_columns) if index not in exact]))
+    plain = [index for index in range(table.num_columns) if index not in exact]
+    others = dates.as_timestamps(table.select(plain))
     described = others.replace_schema_metadata({"pandas": json.dumps({"index_columns": [], "columns": nullable})})
     # The option keeps the integers inside structs and lists exact.
     frame = described.to_pandas(integer_object_nulls=True)
-    for index, column in exact.items():
-        frame.insert(index, table.field(index).name, column)
+    if exact:
+        # Add the columns together, because each `insert` would take time for all of them.
+        frame.columns = plain
+        frame = pd.concat([frame, pd.DataFrame(exact, copy=False)], axis=1).sort_index(axis=1)
+        frame.columns = table.column_names
     variants.remember_types(frame, table.schema)
     return frame
 
