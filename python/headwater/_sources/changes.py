@@ -140,6 +140,8 @@ class Changes:
         self._reduced: list[pa.Table] = []
         # Whether they may have earlier rows of a key, for the values that its last row leaves out.
         self._has_placeholders = False
+        # Whether a key has occurred in several partitions.
+        self._has_moves = False
         self._pending: list[pa.Table] = []
         self._pending_bytes = 0
         # Bad rows without a key. No other row replaces them.
@@ -325,7 +327,7 @@ class Changes:
 
     def _without_moves(self, changes: pa.Table) -> pa.Table:
         """Keeps only the latest change of each key that is in several partitions."""
-        if len(pc.unique(changes[self._record.partition])) < 2:
+        if not self._has_moves:
             return changes
         last = _last_rows(changes[KEY], None, {KEY: row_numbers(len(changes))})[KEY]
         moved_keys = pc.unique(last.filter(pc.invert(_are_own(last))))
@@ -342,7 +344,13 @@ class Changes:
         rows = pa.concat_tables([*self._reduced, *self._pending])
         self._pending = []
         self._pending_bytes = 0
-        last = self._last(rows)
+        if not self._has_moves:
+            # Usually each key has one partition. Finding that out now saves `_without_moves` a pass over all keys.
+            last = self._last(rows, rows[self._record.offset])
+            partitions = rows[self._record.partition].fill_null(-1)
+            self._has_moves = not partitions.take(last[KEY]).equals(partitions)
+        if self._has_moves:
+            last = self._last(rows)
         self._has_placeholders = len(last) > 1
         self._reduced = [_filter(rows, reduce(pc.or_, map(_are_own, last.values())))]
         self.nbytes = sum(each.nbytes for each in (*self._reduced, *self._unkeyed))
