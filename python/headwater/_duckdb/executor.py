@@ -159,17 +159,17 @@ class Executor:
         """Begins an attempt, and gives each view its rows."""
         self._views.reset()
         self._files = []
-        self._connection.execute(f"DROP TABLE IF EXISTS {RESULT}")
+        self._views.clear_result()
         # Within a transaction, `now()` is the same for the bounds and for the statement.
         has_conditions = any(need.has_conditions for need in needs.values())
         if has_conditions:
-            self._connection.begin()
+            self._views.begin()
         parts = {view: reader.read(view, need, effort) for view, need in needs.items()}
         for view, part in parts.items():
             self._show(view.table, part.source, part.columns)
         # The statement must be undone if it turns out to have read a replaced file.
         if self._files and not has_conditions:
-            self._connection.begin()
+            self._views.begin()
         return list(parts.values())
 
     def _show(self, table: str, source: Source, columns: list[str] | None) -> str:
