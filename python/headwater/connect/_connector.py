@@ -83,6 +83,28 @@ class FileMessages(Sequence[Message]):
         return Message(self.topic, value, key, [self.header], timestamp, error)
 
 
+@dataclass
+class TextMessages(Sequence[Message]):
+    """Values and keys as text. The runner sends them without making a `Message` for each, unless one is large."""
+
+    topic: str
+    values: Sequence[str]
+    keys: Sequence[str]
+
+    @property
+    def bytes_max(self) -> int:
+        """A limit for the size of each key and value together. A character has at most 4 bytes."""
+        return 4 * (max(map(len, self.values)) + max(map(len, self.keys)))
+
+    def __len__(self) -> int:
+        return len(self.values)
+
+    def __getitem__(self, index: Any) -> Any:
+        if isinstance(index, slice):
+            return TextMessages(self.topic, self.values[index], self.keys[index])
+        return Message(self.topic, self.values[index], self.keys[index])
+
+
 class Batch(NamedTuple):
     """Messages and the position after them, which are committed in one transaction.
 

@@ -44,14 +44,16 @@ def dumps(value: Any, encode: Callable[[Any], str] = _encode) -> str:
 
 
 def objects(columns: Mapping[str, Sequence[Any]]) -> list[str]:
-    """Returns what `dumps` gives for each row. There must be a row and a column, and no value may be nested.
-
-    A call of the encoder costs as much as twenty values, so there is one for each column. JSON escapes the line breaks
-    in text, so they can separate the values.
-    """
-    texts = [dumps(values, _encode_lines)[1:-1].split("\n") for values in columns.values()]
+    """Returns what `dumps` gives for each row. There must be a row and a column."""
     members = ",".join(dumps(name).replace("%", "%%") + ":%s" for name in columns)
-    return list(map(f"{{{members}}}".__mod__, zip(*texts, strict=True)))
+    return list(map(f"{{{members}}}".__mod__, zip(*map(_encoded, columns.values()), strict=True)))
+
+
+def _encoded(values: Sequence[Any]) -> list[str]:
+    """Encodes plain values in one call, because each call costs as much as twenty of them."""
+    # JSON escapes the line breaks in text, so further lines can only come from nested values.
+    lines = dumps(values, _encode_lines)[1:-1].split("\n")
+    return lines if len(lines) == len(values) else list(map(dumps, values))
 
 
 def document(value: Any) -> str:

@@ -74,10 +74,12 @@ class Merge:
                 size += len(name) + len(value or b"")
             if queue:
                 heapq.heapreplace(self._heads, (queue[0].timestamp, number))
+                offset = queue[0].offset
             else:
                 heapq.heappop(self._heads)
                 empty = [number]
-            if self._next(number) >= goal[number]:
+                offset = self._polled[number]
+            if offset >= goal[number]:
                 behind.discard(number)
             if len(batch) >= BATCH_RECORDS_MAX or size >= BATCH_BYTES_MAX:
                 yield batch

@@ -23,6 +23,7 @@ from headwater.connect._connector import (
     Message,
     PipelineError,
     Source,
+    TextMessages,
     check_format,
 )
 from headwater.connect._json import to_bytes
@@ -189,6 +190,11 @@ class Output:
                 self._create(messages.topic)
             rows = messages.records.table(messages.header)
             self.records += self._producer.send_arrow(messages.topic, rows, headers="headers", **COLUMNS)
+            messages = ()
+        elif isinstance(messages, TextMessages) and messages.bytes_max <= self._bytes_max:
+            if messages.topic not in self._topics:
+                self._create(messages.topic)
+            self.records += self._producer.produce_many(messages.topic, messages.values, messages.keys)
             messages = ()
         for message in messages:
             topic, value, key, headers, timestamp, error = message

@@ -270,8 +270,9 @@ class Audit:
         if entries and len(entries[-1]) < _ENTRY_BYTES_MIN:
             # Extend the small last entry instead of starting a new one.
             first -= 1
-        added = (each for each in fingerprints if fingerprint.bucket(each) < summary.buckets)
-        changed = self._write(first, b"".join([*entries[first:], *added]))
+        if summary.buckets < fingerprint.BUCKETS:
+            fingerprints = (each for each in fingerprints if fingerprint.bucket(each) < summary.buckets)
+        changed = self._write(first, b"".join([*entries[first:], *fingerprints]))
         limit = ROWS_MAX * fingerprint.BYTES
         if sum(map(len, entries)) <= 1.5 * limit or summary.buckets == 1:
             return changed

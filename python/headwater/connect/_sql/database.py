@@ -15,13 +15,13 @@ import socket
 import sqlite3
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from decimal import Decimal
 from operator import length_hint
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import parse_qsl, unquote
 
 from headwater._process.extras import require
@@ -37,6 +37,7 @@ from headwater.errors import ConfigError
 Row = dict[str, Any]
 SelectedRow = tuple[str, str, Sequence[Any], bytes]
 Selected = Generator[SelectedRow, None, None]
+_Values = TypeVar("_Values", bound=Sequence[Any])
 
 # Stands for a parameter in SQL. Unlike `?` and `%s`, it cannot occur in a name.
 MARK = "\0"
@@ -353,10 +354,11 @@ class Sqlite(Database):
         return "int" in kind.lower() or not re.search("char|clob|text|blob|^$", kind.lower())
 
     def has_too_large(self, values: Sequence[object]) -> bool:
-        decimals = [str(value) for value in values if type(value) is Decimal]
+        kinds = set(map(type, values))
+        decimals = [str(value) for value in values if type(value) is Decimal] if Decimal in kinds else []
         if any(math.isinf(float(text)) for text in decimals):
             return True
-        integers = [value for value in values if type(value) is int]
+        integers = [value for value in values if type(value) is int] if int in kinds else []
         integers += [int(text) for text in decimals if text.lstrip("-").isdigit()]
         return bool(integers) and not -(2**63) <= min(integers) <= max(integers) < 2**63
 
@@ -370,7 +372,7 @@ class Sqlite(Database):
         return "text" if kind == "decimal" and is_key else _SQLITE_TYPES.get(kind, "text")
 
 
-def _chunks(cursor: sqlite3.Cursor) -> Iterator[list[tuple[Any, ...]]]:
+def _chunks(cursor: Iterable[_Values]) -> Iterator[list[_Values]]:
     """Yields the rows in lists that are small beside a batch. `fetchmany` could only limit their number."""
     rows = []
     size = 0
@@ -383,6 +385,10 @@ def _chunks(cursor: sqlite3.Cursor) -> Iterator[list[tuple[Any, ...]]]:
             size = 0
     if rows:
         yield rows
+
+
+def _keys(columns: Mapping[str, Sequence[Any]], count: int) -> list[str]:
+    return objects(columns) if columns else ["{}"] * count
 
 
 def _selected_in_sqlite(
@@ -402,7 +408,7 @@ def _selected_in_sqlite(
             mark_binary(text, [name for name, values in blobs.items() if type(values[at]) is bytes])
             for at, text in enumerate(texts)
         ]
-    keys = objects({name: columns[name] for name in order[1:]}) if order[1:] else ["{}"] * len(rows)
+    keys = _keys({name: columns[name] for name in order[1:]}, len(rows))
     return zip(texts, keys, places, map(fingerprint.of_row, places, rows), strict=True)
 
 
@@ -529,20 +535,28 @@ class Postgres(Database):
         return [name for (name,) in self.execute(sql, quote_table(table))]
 
     def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> Selected:
-        texts = ", ".join(f"{quote(name)}::text" for name in order)
         columns = self.columns(table)
+        binary = [name for name, kind in columns.items() if kind == "bytea"]
+        # Scans and jobs read bytes as base64, not in the hexadecimal form of PostgreSQL.
+        encoded = {name: f"replace(encode({quote(name)}, 'base64'), chr(10), '')" for name in binary}
         as_json = "row_to_json(t.*)"
-        if binary := [name for name, kind in columns.items() if kind == "bytea"]:
-            # Scans and jobs read bytes as base64, not in the hexadecimal form of PostgreSQL.
-            encoded = "replace(encode({0}, 'base64'), chr(10), '') as {0}"
-            fields = ", ".join(encoded.format(quote(name)) if name in binary else quote(name) for name in columns)
+        if binary:
+            fields = ", ".join(f"{encoded.get(name, quote(name))} as {quote(name)}" for name in columns)
             as_json = f"(select row_to_json(r.*) from (select {fields}) r)"
-        selected = f"{as_json}::text, {_fingerprint_sql(order)}, {texts}"
-        with closing(self._selected(selected, table, rest, *parameters)) as rows:
-            for text, hashes, *at in rows:
-                row = loads(text) if order[1:] else {}
-                key = dumps({name: row[name] for name in order[1:]})
-                yield mark_binary(text, binary), key, at, bytes.fromhex(hashes)
+        key_values = [f"coalesce(to_json({encoded.get(name, quote(name))})::text, 'null')" for name in order[1:]]
+        places = [f"{quote(name)}::text" for name in order]
+        selected = ", ".join([f"{as_json}::text", _fingerprint_sql(order), *key_values, *places])
+        with closing(self._selected(selected, table, rest, *parameters)) as found:
+            for rows in _chunks(found):
+                texts, hashes, *others = zip(*rows, strict=True)
+                key = {name: loads(f"[{','.join(values)}]") for name, values in zip(order[1:], others, strict=False)}
+                yield from zip(
+                    [mark_binary(text, binary) for text in texts] if binary else texts,
+                    _keys(key, len(rows)),
+                    zip(*others[len(key_values) :], strict=True),
+                    map(bytes.fromhex, hashes),
+                    strict=True,
+                )
 
     def fingerprints(
         self, table: str, order: Sequence[str], test: str, rest: str, *parameters: Any

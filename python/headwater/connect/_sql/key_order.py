@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from decimal import Decimal
 from hashlib import blake2b
+from itertools import starmap
 from typing import Any, NamedTuple
 
 from headwater._sources.order import Order, Truncation
@@ -148,7 +149,8 @@ class KeyOrder:
             return {}
         sql = f"select key, place {self._ours} and key in (select key from {self._database.pairs})"
         found = self._database.execute(sql, self._pipeline, dumps(dict.fromkeys(names)))
-        return {name: Place(*loads(place)) for name, place in found}
+        texts = dict(found.fetchall())
+        return dict(zip(texts, starmap(Place, loads(f"[{','.join(texts.values())}]")), strict=True))
 
     def store(self, state: State) -> None:
         state.single_partition_times = max(state.single_partition_times, self._latest_times)

@@ -25,6 +25,7 @@ from headwater.connect._connector import (
     Message,
     PipelineError,
     Source,
+    TextMessages,
 )
 from headwater.connect._sql.audit import Audit, digest, without_audit
 from headwater.connect._sql.binary import binary_headers
@@ -195,14 +196,17 @@ class SqlSource(DatabaseConnector, Source):
             left = max(0, left - len(new))
             position = position | progress.position()
             repeats_ties = False
-            pairs = zip(new, keys, strict=True)
-            messages = [Message(self.topic, text, key, binary_headers(text)) for text, key in pairs]
             entries = {"rows": position}
             if self.audit:
                 entries |= audit.add(fingerprints, sum(map(len, new)))
-            yield Batch(messages, entries, lag=left)
+            yield Batch(self._messages(new, keys), entries, lag=left)
             if not is_full:
                 return position
+
+    def _messages(self, rows: list[str], keys: list[str]) -> Sequence[Message]:
+        if not any(map(binary_headers, rows)):
+            return TextMessages(self.topic, rows, keys)
+        return [Message(self.topic, row, key, binary_headers(row)) for row, key in zip(rows, keys, strict=True)]
 
 
 class _Progress:
