@@ -33,7 +33,9 @@ from headwater.streams._runner.topics import (
     offsets,
 )
 
-_POLL_SECONDS = 0.01
+# The pause after a round without work doubles each time, because a fetch or a join usually ends soon.
+_PAUSE_SECONDS_MIN = 0.001
+_PAUSE_SECONDS_MAX = 0.01
 _MAINTENANCE_SECONDS = 30
 _WAITING_WARNING_MS = 10_000
 _LATE_WARNING_SECONDS = 600
@@ -181,24 +183,29 @@ class Instance(Worker):
         pursuit = self._pursue_goals(session)
         maintained_at = time.monotonic()
         self._is_closing_windows = False
+        pause = 0.0
         while not self.stopping.is_set():
             self._polled_at = time.monotonic()
+            pause = min(max(2 * pause, _PAUSE_SECONDS_MIN), _PAUSE_SECONDS_MAX)
             group.poll(timeout=0)
             member = group.group_metadata
             # The group does not check who commits offsets without a generation, so wait for one.
             if member.generation < 0 or not self._has_joined:
                 self._set_state("joining")
                 self._note_wait(self._describe_rebalance)
-                self.stopping.wait(_POLL_SECONDS)
+                self.stopping.wait(pause)
                 continue
             if not session.restore(self._partitions, self._note_wait):
                 self._set_state("restoring")
+                pause = 0
                 continue
             self._set_state("running")
             output = session.step(member, self._note_wait, close_windows=self._is_closing_windows)
             self._report(session, output)
+            if output:
+                pause = 0
             with waiting_for_cluster():
-                if self.stopping.wait(0 if output else _POLL_SECONDS):
+                if self.stopping.wait(pause):
                     return
                 obstacle = next(pursuit, None)
                 if obstacle is None:
