@@ -44,10 +44,10 @@ def describe_table(
         table, catalog, storage_options: as `to`, `catalog` and `storage_options` of `Exporter`.
     """
     opened = open_table(table, None, catalog, storage_options)
+    files = until_no_conflict(opened, opened.files)
     state = opened.state
     if state is None:
         return None
-    files = opened.files()
     return TableDescription(
         topic=state.topic,
         format=opened.format,
@@ -141,7 +141,7 @@ def _stored(table: Table) -> TableStatus:
             last_commit=_time(table.committed_ms()),
         )
 
-    return until_no_conflict(counted)
+    return until_no_conflict(table, counted)
 
 
 def _with_topic(stored: TableStatus, state: State | None, plans: Plans) -> TableStatus:

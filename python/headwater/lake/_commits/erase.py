@@ -89,7 +89,7 @@ def erase(
             opened, _ = open_existing(table, catalog, storage_options)
             eraser = _Eraser(opened, filter)
             if dry_run:
-                found = until_no_conflict(eraser.find).rows
+                found = until_no_conflict(opened, eraser.find).rows
             else:
                 prune(opened)
                 found = _erase_and_purge(opened, eraser) if purge else eraser.erase()
@@ -105,7 +105,7 @@ def _erase_and_purge(table: Table, eraser: _Eraser) -> dict[DataFile, int]:
     stored = table.storage.own_paths()
     found = eraser.erase(always_commits=True)
     change_newest(table, table.delete_history)
-    table.storage.delete(stored, keeping=table.entries())
+    table.storage.delete(stored, keeping=until_no_conflict(table, table.entries))
     return found
 
 
@@ -201,7 +201,8 @@ class _Eraser:
             commit.append([])
 
     def _has_emptied_folder(self, found: Mapping[DataFile, int]) -> bool:
-        folders = {file.folder for file in found} - {file.folder for file in self._table.files()}
+        remaining = until_no_conflict(self._table, self._table.files)
+        folders = {file.folder for file in found} - {file.folder for file in remaining}
         return bool(folders and self._state.partitioning.levels)
 
     def _commit(self) -> dict[DataFile, int]:

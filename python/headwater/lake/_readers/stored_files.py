@@ -28,7 +28,7 @@ from headwater.lake._state.state import Flaw, State, only
 from headwater.lake._stores.store import StorageOptions
 from headwater.lake._tables.files import DataFile
 from headwater.lake._tables.stored_rows import read
-from headwater.lake._tables.table import Table
+from headwater.lake._tables.table import Table, until_no_conflict
 
 
 @dataclass(frozen=True, repr=False)
@@ -65,8 +65,9 @@ class StoredFiles(NamedTuple):
     @staticmethod
     def load(handle: TableHandle) -> StoredFiles:
         table = handle.table
+        files = until_no_conflict(table, table.files)
+        files.sort(key=lambda file: (dirname(file.path), file.first_row, file.path))
         assert table.state is not None
-        files = sorted(table.files(), key=lambda file: (dirname(file.path), file.first_row, file.path))
         return StoredFiles(handle, table.state, table.order_id, files)
 
     @property
@@ -79,7 +80,8 @@ class StoredFiles(NamedTuple):
         if not absent:
             return self
         newest = self.handle.reopened().table
-        missing = set(newest.storage.missing([file for file in newest.files() if file.path in absent]))
+        listed = until_no_conflict(newest, newest.files)
+        missing = set(newest.storage.missing([file for file in listed if file.path in absent]))
         state = self.state.with_flaw(Flaw.DELETED_ROWS) if missing else self.state
         return self._replace(
             state=state, files=[file for file in self.files if file not in missing], missing=[*missing]
@@ -102,12 +104,13 @@ class StoredFiles(NamedTuple):
                     yield pa.record_batch(rows.renamed(fields))
             except FileNotFoundError:
                 table = self.handle.reopened().table
+                listed = until_no_conflict(table, table.files)
                 # A file that is still listed has either been deleted by the user, or has just got its final name.
-                is_deleted = file in table.files() and table.storage.missing([file])
+                is_deleted = file in listed and table.storage.missing([file])
                 if is_deleted or self.order_id is None or table.order_id != self.order_id:
                     message = f"`{file.path}` was deleted or replaced after the scan began"
                     raise FileChangedError(message, hint="scan again") from None
-                parts = deque(_in_files(table.files(), [_Part(file, unread), *parts]))
+                parts = deque(_in_files(listed, [_Part(file, unread), *parts]))
 
     def lowest_values(self, column: str, low_enough: dict[int, int]) -> dict[int, int] | None:
         """Returns the lowest offset or timestamp of each partition with rows; None if the rows cannot show it.

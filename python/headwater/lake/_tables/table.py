@@ -145,7 +145,10 @@ class Table(ABC):
 
     @abstractmethod
     def entries(self) -> list[DataFile]:
-        """Returns all listed files, also those whose rows the exporter cannot read."""
+        """Returns all listed files, also those whose rows the exporter cannot read.
+
+        Raises `ConflictError` if another writer has deleted the metadata of the loaded version.
+        """
 
     def files(self) -> list[DataFile]:
         """Like `entries`, for a caller that needs the rows. Raises a `StorageError` if a file cannot be read."""
@@ -196,19 +199,21 @@ class Table(ABC):
         raise MisuseError(message, hint="delete the table, or export to a new one", arguments={"overwrite": None})
 
 
-def until_no_conflict(attempt: Callable[[], _Result]) -> _Result:
-    """Repeats `attempt` after a `ConflictError`. Whoever raises that error must have loaded the newest version."""
-    for _ in range(CONFLICTS_MAX):
+def until_no_conflict(table: Table, attempt: Callable[[], _Result]) -> _Result:
+    """Runs `attempt` on the loaded version. After a `ConflictError`, loads the newest version and tries again."""
+    for _ in range(CONFLICTS_MAX - 1):
         with suppress(ConflictError):
             return attempt()
-    raise ConflictError
+        table.refresh()
+    return attempt()
 
 
 def change_newest(table: Table, change: Callable[[], _Result]) -> _Result:
-    """Loads the newest version and runs `change`. Repeats both after a `ConflictError`."""
-    for _ in range(CONFLICTS_MAX):
-        table.refresh()
+    """Like `until_no_conflict`, for a writer: starts at the newest version, and first completes its commit."""
+
+    def attempt() -> _Result:
         table.recover()
-        with suppress(ConflictError):
-            return change()
-    raise ConflictError
+        return change()
+
+    table.refresh()
+    return until_no_conflict(table, attempt)

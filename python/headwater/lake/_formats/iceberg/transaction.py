@@ -92,7 +92,7 @@ class IcebergTransaction(Transaction):
             assert before is not None
             operation = Operation.OVERWRITE if self._layout.retyped else Operation.REPLACE
             steps.append(_Step(operation, before, [file for file in rewritten if file.rows], replaced_files(files)))
-        if added or not rewritten or before is None or before.position != state.position:
+        if added or removed or not rewritten or before is None or before.position != state.position:
             steps.append(_Step(Operation.OVERWRITE if removed else Operation.APPEND, state, added, removed))
         self._commit(state, steps)
 
