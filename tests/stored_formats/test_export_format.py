@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from dataclasses import replace
+from datetime import date
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +17,7 @@ from headwater._headwater import TableColumns
 from headwater._sources.order import Truncation
 from headwater.errors import StorageError
 from headwater.lake._state.dead_letters import Span
-from headwater.lake._state.partitioning import Level, Partitioning
+from headwater.lake._state.partitioning import Days, Level, Partitioning
 from headwater.lake._state.reading import External, Reading
 from headwater.lake._state.rules import Rules
 from headwater.lake._state.state import FORMAT_VERSION, Current, Flaw, Position, Schema, State
@@ -26,7 +27,7 @@ from support import REPOSITORY
 PAGE = (REPOSITORY / "tools/docs/contributing/export-format.md").read_text(encoding="utf-8")
 # The fields whose keys are data, or that another section describes.
 OPEN_FIELDS = {"offsets", "last_records", "declared", "time_types", "content", "inferred", "staged", "state"}
-OPTIONAL_FIELDS = {"encoded", "group", "dead_letters", "originals", "filter", "rules"}
+OPTIONAL_FIELDS = {"encoded", "deleted_days", "group", "dead_letters", "originals", "filter", "rules"}
 GROUPS = ["position", "reading", "schema", "partitioning", "current_state"]
 STATE = State(
     topic="orders",
@@ -65,6 +66,7 @@ STATE = State(
     flaws=frozenset(Flaw),
     first_offsets={0: 3},
     group="lake",
+    deleted_days=Days(date(2026, 3, 1), date(2026, 3, 2)),
     dead_letters=(Span(0, 1, 2, 3, 4),),
     current=Current((Truncation(0, 1, 2, 3),), has_key_schemas=True),
 )

@@ -24,7 +24,7 @@ from headwater.lake._formats.detection import Location, open_existing
 from headwater.lake._messages import log
 from headwater.lake._records.columns import without_fields
 from headwater.lake._state.rules import address_fields
-from headwater.lake._state.state import Flaw, State
+from headwater.lake._state.state import State
 from headwater.lake._stores.store import storage_errors
 from headwater.lake._tables.commit import Commit, committing
 from headwater.lake._tables.file_writer import Encoding
@@ -228,7 +228,7 @@ class _Eraser:
                 if len(found.files) == len(commit.removed):
                     break
             after = without_fields(self._state, fields)
-            commit.rebase(after.with_flaw(Flaw.DELETED_ROWS) if found.rows else after)
+            commit.rebase(after.with_deleted_rows_in(file.folder for file in found.rows))
         return found.rows
 
     def _remaining(self, commit: Commit, files: list[DataFile]) -> Iterator[TableRows]:

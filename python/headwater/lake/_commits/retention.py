@@ -14,7 +14,6 @@ from time import time
 
 from headwater.lake._messages import log, warn
 from headwater.lake._options import DAY_SECONDS
-from headwater.lake._state.state import Flaw
 from headwater.lake._tables.stored_rows import describe_files, report_missing
 from headwater.lake._tables.table import EPOCH, Table, change_newest
 
@@ -67,7 +66,7 @@ def _prune_loaded(table: Table, first_day: date | None, accepted_gap: str | None
     if expired or missing:
         if table.gap != accepted_gap:
             table.check_no_gap()
-        state = table.state.with_flaw(Flaw.DELETED_ROWS)
+        state = table.state.with_deleted_rows_in(file.folder for file in expired + missing)
         transaction = table.begin(state, deletes_replaced=state.has_keys)
         transaction.remove(state, expired + missing)
     if expired:

@@ -9,7 +9,7 @@ The topic fills no other gap, because rows that have expired or were erased must
 1. `lakes.py` finds the table of the topic, and `table_source.py` opens it as a `Source`.
 2. On first use, `pinning.py` fixes the rows as an immutable `Snapshot` (`snapshot.py`). It lists the files
    (`stored_files.py`), and resolves the bounds of the scan (`request.py`) to a `Selection` (`selection.py`).
-3. `checks.py` reports the records that neither the table nor the topic has.
+3. `gaps.py` finds the selected records that the table lacks, and `checks.py` reports them.
 4. `rows.py` reads the head, the files and the tail, and `columns.py` gives them the columns of a scan.
    SQL can instead pass the files to DuckDB (`local_files.py`).
 

@@ -1,4 +1,4 @@
-"""Reports what the pinned rows lack. A scan, a copy and a current state each have their own check."""
+"""Reports incomplete results. A scan, a copy and a current state differ in which problems they can accept."""
 
 from __future__ import annotations
 
@@ -6,47 +6,41 @@ from headwater._display.notebook import note_once
 from headwater._headwater import Loss
 from headwater._runtime.checkpoints import accept, warn_of_loss
 from headwater._sources.names import MARKERS
-from headwater._sources.pushdown import intersect
 from headwater.errors import MisuseError
 from headwater.lake._messages import warn
+from headwater.lake._readers.gaps import Cause, selected_gaps
 from headwater.lake._readers.request import Request
 from headwater.lake._readers.selection import EARLIEST
 from headwater.lake._readers.snapshot import Snapshot
 from headwater.lake._records.bad_records import warn_about_bad_rows
-from headwater.lake._records.feed import overlap
 from headwater.lake._state.state import Flaw
 from headwater.lake._tables.stored_rows import report_missing
 
 
 def check_scan(request: Request, snapshot: Snapshot) -> None:
-    """Only a start before both the table and the topic is a loss. A scan mentions what else its table lacks."""
+    """Stops if the start is before both the table and the topic. Other gaps are only warnings or notes."""
     stored = snapshot.stored
-    if stored.missing:
-        report_missing(stored.table, stored.missing)
-    elif problem := _deleted_rows(snapshot):
-        note_once(problem)
+    for cause, message in selected_gaps(stored, snapshot.selection).items():
+        match cause:
+            case Cause.MISSING_FILES:
+                report_missing(stored.table, stored.missing)
+            case Cause.PARTIAL_EXPORT:
+                hint = "pass the `start`, `end` and `partitions` of the export, or leave out `lake`"
+                warn(message, hint=hint, arguments=dict.fromkeys(["start", "end", "partitions", "lake"]))
+            case Cause.DELETED_ROWS | Cause.SKIPPED_RECORDS:
+                note_once(message)
+            case Cause.FILTER | Cause.DEAD_LETTERS | Cause.POSSIBLY_SKIPPED_RECORDS:
+                # The options of the export explain these gaps.
+                pass
     accept(_lost_at_start(request.deletions, snapshot), request.plans.options.on_data_loss)
-    if problem := _partial_export(snapshot):
-        hint = "pass the `start`, `end` and `partitions` of the export, or leave out `lake`"
-        warn(problem, hint=hint, arguments=dict.fromkeys(["start", "end", "partitions", "lake"]))
-    elif problem := _skipped_records(snapshot):
-        note_once(problem)
     _warn_of_changed_values(snapshot)
 
 
 def check_copy(request: Request, snapshot: Snapshot) -> None:
-    """A copy needs every record, so all that its table lacks is a loss. It does not need their fields."""
-    stored = snapshot.stored
-    name = stored.table.name
-    condition = stored.state.reading.filter
-    problems = [
-        f"files of the table `{name}` are missing" if stored.missing else _deleted_rows(snapshot),
-        f"the table `{name}` only has the records that match `{condition}`" if condition else None,
-        _dead_letters(snapshot),
-        _partial_export(snapshot) or _skipped_records(snapshot),
-    ]
+    """Treats every gap as a loss, because a copy needs all records. Values that do not fit a column do not matter."""
+    name = snapshot.stored.table.name
     losses = _lost_at_start([*_possible_deletions(request, snapshot), *request.deletions], snapshot)
-    losses += [Loss("deleted", problem) for problem in problems if problem]
+    losses += [Loss("deleted", message) for message in selected_gaps(snapshot.stored, snapshot.selection).values()]
     accept(losses, request.plans.options.on_data_loss)
     if snapshot.combined.reading.rules:
         raise MisuseError(f"the table `{name}` drops or hashes fields, so it has no original records")
@@ -82,10 +76,9 @@ def check_history(snapshot: Snapshot, on_data_loss: str) -> None:
 
 
 def _late_starts(snapshot: Snapshot) -> dict[int, int]:
-    """Returns the table's first offsets above 0 in the selected partitions, without those estimated from its rows."""
-    state = snapshot.stored.table.state
-    assert state is not None
-    return {at: first for at, first in (state.first_offsets or {}).items() if snapshot.selection.offsets(at)}
+    """Returns the first offset of each selected partition in which the table is known to begin after offset 0."""
+    firsts = snapshot.stored.exact_first_offsets or {}
+    return {partition: first for partition, first in firsts.items() if snapshot.selection.offsets(partition)}
 
 
 def _lost_at_start(deletions: list[Loss], snapshot: Snapshot) -> list[Loss]:
@@ -115,50 +108,6 @@ def _possible_deletions(request: Request, snapshot: Snapshot) -> list[Loss]:
         for at, first in _late_starts(snapshot).items()
         if request.topic_starts.get(at, first) >= first
     ]
-
-
-# Each of the next four describes selected records that the table lacks for one reason, or returns None.
-
-
-def _deleted_rows(snapshot: Snapshot) -> str | None:
-    stored = snapshot.stored
-    if Flaw.DELETED_ROWS not in stored.state.flaws or snapshot.selection.begins_in(stored.files, stored.state):
-        return None
-    return f"rows of the table `{stored.table.name}` have expired or were deleted, and this scan lacks them"
-
-
-def _partial_export(snapshot: Snapshot) -> str | None:
-    stored = snapshot.stored
-    state = stored.state
-    selection = snapshot.selection
-    since, until = state.reading.times
-    offset_count = sum(state.offsets.values()) - sum((state.first_offsets or {}).values())
-    if state.first_offsets is not None and sum(file.rows for file in stored.files) == offset_count:
-        # The start time has left out no late record, and the head has the earlier ones.
-        since = None
-    has_times = intersect((since, until), selection.times_ms) == selection.times_ms
-    if has_times and (selection.partitions is not None or state.reading.partitions is None):
-        return None
-    problem = f"the table `{stored.table.name}` only has some times or partitions of its topic"
-    return f"{problem}, and this scan lacks the other records"
-
-
-def _skipped_records(snapshot: Snapshot) -> str | None:
-    stored = snapshot.stored
-    if Flaw.SKIPPED_RECORDS not in stored.state.flaws or stored.state.reading.times[0] is not None:
-        return None
-    return f"the table `{stored.table.name}` does not have all records of its topic, and this scan lacks them too"
-
-
-def _dead_letters(snapshot: Snapshot) -> str | None:
-    state = snapshot.stored.state
-    selection = snapshot.selection
-    problem = f"the table `{snapshot.stored.table.name}` lacks the records that its export has sent to the dead letters"
-    for span in state.dead_letters:
-        offsets = overlap(range(span.first_offset, span.last_offset + 1), selection.offsets(span.partition))
-        if offsets and overlap(range(span.first_ms * 1000, span.last_ms * 1000 + 1), selection.microseconds):
-            return f"{problem}, such as offset {span.first_offset} of {state.topic}-{span.partition}"
-    return problem if Flaw.DEAD_LETTERS in state.flaws and not state.dead_letters else None
 
 
 def _warn_of_changed_values(snapshot: Snapshot) -> None:

@@ -13,12 +13,12 @@ from headwater.errors import CorruptRecordError, MisuseError
 from headwater.lake._errors import FileChangedError
 from headwater.lake._readers.overtaken import check_not_overtaken, unless_overtaken
 from headwater.lake._readers.request import Request, resolve
-from headwater.lake._readers.selection import EARLIEST
+from headwater.lake._readers.selection import EARLIEST, overlap
 from headwater.lake._readers.snapshot import Records, Snapshot, needed_fields
 from headwater.lake._readers.stored_files import StoredFiles, TableHandle
 from headwater.lake._records.bad_records import first_misfit
 from headwater.lake._records.columns import with_rules
-from headwater.lake._records.feed import Feed, overlap
+from headwater.lake._records.feed import Feed
 from headwater.lake._records.plans import Plans, pin
 from headwater.lake._state.reading import Reading
 from headwater.lake._state.rules import Rules

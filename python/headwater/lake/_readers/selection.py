@@ -11,13 +11,15 @@ import pyarrow.compute as pc
 
 from headwater._sources.names import RecordColumns
 from headwater._sources.pushdown import Interval, Where, intersect
-from headwater.lake._records.feed import overlap
+from headwater.lake._state.partitioning import Days
 from headwater.lake._state.state import State
 from headwater.lake._tables.files import DataFile
 from headwater.lake._tables.table import EPOCH
 
 LONG_MAX = 2**63 - 1
 DAY_MICROSECONDS = 86_400_000_000
+ALL_OFFSETS = range(LONG_MAX)
+ALL_TIMES = range(-LONG_MAX, LONG_MAX)
 
 
 class Bound(NamedTuple):
@@ -56,8 +58,7 @@ class Selection:
 
     @property
     def microseconds(self) -> range:
-        first, end = (None if ms is None else min(max(ms * 1000, -LONG_MAX), LONG_MAX) for ms in self.times_ms)
-        return range(-LONG_MAX if first is None else first, LONG_MAX if end is None else end)
+        return microseconds(*self.times_ms)
 
     @property
     def columns(self) -> list[str]:
@@ -85,13 +86,8 @@ class Selection:
 
     def among(self, files: Sequence[DataFile], state: State) -> list[DataFile]:
         """Returns the files whose folders do not rule out these times."""
-        periods = ((file, _record_times(state, file)) for file in files)
-        return [file for file, times in periods if times is None or overlap(self.microseconds, times)]
-
-    def begins_in(self, files: Sequence[DataFile], state: State) -> bool:
-        """Returns whether this starts no earlier than the first day of these files."""
-        periods = (_record_times(state, file) for file in files if file.rows)
-        return any(times.start <= self.microseconds.start for times in periods if times)
+        times = self.microseconds
+        return [file for file in files if overlap(times, times_of_days(state, state.partitioning.days_of(file.folder)))]
 
     def apply(self, rows: pa.RecordBatch) -> pa.RecordBatch:
         record = self.record
@@ -114,12 +110,20 @@ class Selection:
         return pa.array(list(bound.by_partition.values())).take(indexes).fill_null(bound.default)
 
 
-def _record_times(state: State, file: DataFile) -> range | None:
-    """Returns the days of a file's records in microseconds, if the table is partitioned by their time."""
+def overlap(one: range, other: range) -> range:
+    return range(max(one.start, other.start), min(one.stop, other.stop))
+
+
+def microseconds(first_ms: int | None, end_ms: int | None) -> range:
+    first, end = (None if ms is None else min(max(ms * 1000, -LONG_MAX), LONG_MAX) for ms in (first_ms, end_ms))
+    return range(-LONG_MAX if first is None else first, LONG_MAX if end is None else end)
+
+
+def times_of_days(state: State, days: Days | None) -> range:
+    """Returns the timestamps, in microseconds, that the records in the folders of these days can have."""
     level = state.partitioning.time_level
-    days = state.partitioning.days_of(file.folder) if level and level.source == state.record.timestamp else None
-    if days is None:
-        return None
+    if not (days and level and level.source == state.record.timestamp):
+        return ALL_TIMES
     return range((days.first - EPOCH).days * DAY_MICROSECONDS, ((days.last - EPOCH).days + 1) * DAY_MICROSECONDS)
 
 

@@ -22,7 +22,7 @@ import pyarrow as pa
 from headwater._headwater import TableColumns
 from headwater.lake._errors import FileChangedError
 from headwater.lake._formats.detection import open_existing
-from headwater.lake._records.feed import overlap
+from headwater.lake._readers.selection import overlap
 from headwater.lake._state.partitioning import Folder
 from headwater.lake._state.state import Flaw, State, only
 from headwater.lake._stores.store import StorageOptions
@@ -74,6 +74,12 @@ class StoredFiles(NamedTuple):
     def table(self) -> Table:
         return self.handle.table
 
+    @property
+    def exact_first_offsets(self) -> dict[int, int] | None:
+        """The first offsets that the table has stored. Those of `state` may be estimated from its rows."""
+        assert self.table.state is not None
+        return self.table.state.first_offsets
+
     def without_missing(self, needed: Sequence[DataFile]) -> StoredFiles:
         """Moves the `needed` files that were deleted to `missing`. One that was merged just now stays."""
         absent = {file.path for file in self.table.storage.missing(needed)}
@@ -82,7 +88,7 @@ class StoredFiles(NamedTuple):
         newest = self.handle.reopened().table
         listed = until_no_conflict(newest, newest.files)
         missing = set(newest.storage.missing([file for file in listed if file.path in absent]))
-        state = self.state.with_flaw(Flaw.DELETED_ROWS) if missing else self.state
+        state = self.state.with_deleted_rows_in(file.folder for file in missing)
         return self._replace(
             state=state, files=[file for file in self.files if file not in missing], missing=[*missing]
         )

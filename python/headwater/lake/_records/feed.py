@@ -74,7 +74,7 @@ class Feed:
         losses = [Loss("truncated", table_gap)] if table_gap else []
         for loss in plan.losses:
             match loss.deleted:
-                case (partition, first, end) if not overlap(range(first, end), wanted(partition)):
+                case (partition, first, end) if max(first, wanted(partition).start) >= min(end, wanted(partition).stop):
                     # Stay before the deleted records, so that a later run that wants them reports the loss.
                     offsets[partition] = first
                 case _:
@@ -151,7 +151,3 @@ def _is_new(state: State) -> bool:
 def check_topic(state: State, topic: str) -> None:
     if state.topic != topic:
         raise MisuseError(f"the table follows the topic `{state.topic}`, not `{topic}`", hint="export to a new table")
-
-
-def overlap(one: range, other: range) -> range:
-    return range(max(one.start, other.start), min(one.stop, other.stop))

@@ -6,8 +6,9 @@ Each group writes and reads its JSON by hand, so that renaming something in Pyth
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from datetime import date
 from enum import Enum
 from typing import Any, TypeVar
 
@@ -19,7 +20,7 @@ from headwater.errors import HeadwaterError
 from headwater.lake._state.dead_letters import Span, covering
 from headwater.lake._state.document import Document, JsonObject, to_text
 from headwater.lake._state.earlier_formats import in_format
-from headwater.lake._state.partitioning import Folder, Partitioning, folder_name, free_folder_column
+from headwater.lake._state.partitioning import Days, Folder, Partitioning, folder_name, free_folder_column
 from headwater.lake._state.reading import Reading
 
 _T = TypeVar("_T")
@@ -150,7 +151,7 @@ class Schema:
 class Flaw(Enum):
     """A way in which the rows of a table differ from its topic. A scan with `lake=` reports it."""
 
-    # Rows have expired, or their files were deleted.
+    # Rows have expired or were erased, or their files were deleted. `State.deleted_days` says where.
     DELETED_ROWS = "deleted_rows"
     # The table has continued after a loss. Without `State.first_offsets`, it may only have begun late.
     SKIPPED_RECORDS = "skipped_records"
@@ -212,6 +213,8 @@ class State:
     group: str | None = None
     # Where the dead letters were. With `Flaw.DEAD_LETTERS` but no span, they may have been anywhere.
     dead_letters: tuple[Span, ...] = ()
+    # The days of the folders from which rows were deleted. With `Flaw.DELETED_ROWS`, None means any folder.
+    deleted_days: Days | None = None
 
     @property
     def offsets(self) -> dict[int, int]:
@@ -277,6 +280,19 @@ class State:
     def with_flaw(self, flaw: Flaw) -> State:
         return replace(self, flaws=self.flaws | {flaw})
 
+    def with_deleted_rows(self, days: Days | None) -> State:
+        """Records that rows of these days were deleted. None stands for any day."""
+        if days and Flaw.DELETED_ROWS in self.flaws:
+            earlier = self.deleted_days
+            days = earlier and Days(min(earlier.first, days.first), max(earlier.last, days.last))
+        return replace(self.with_flaw(Flaw.DELETED_ROWS), deleted_days=days)
+
+    def with_deleted_rows_in(self, folders: Iterable[Folder]) -> State:
+        state = self
+        for folder in set(folders):
+            state = state.with_deleted_rows(self.partitioning.days_of(folder))
+        return state
+
     def with_dead_letters(self, spans: Collection[Span]) -> State:
         if not spans or (Flaw.DEAD_LETTERS in self.flaws and not self.dead_letters):
             return self
@@ -313,7 +329,11 @@ class State:
         return State.from_json(Document.parse(text, "state"))
 
     def to_json(self) -> JsonObject:
-        added = {"group": self.group, "dead_letters": [span.to_json() for span in self.dead_letters]}
+        added = {
+            "group": self.group,
+            "dead_letters": [span.to_json() for span in self.dead_letters],
+            "deleted_days": [day.isoformat() for day in self.deleted_days or ()],
+        }
         return {
             "version": FORMAT_VERSION,
             "topic": self.topic,
@@ -345,4 +365,13 @@ class State:
             first_offsets=None if stored.is_null("first_offsets") else stored.by_partition("first_offsets", int),
             group=stored.added("group", str),
             dead_letters=tuple(map(Span.from_json, dead_letters)),
+            deleted_days=_days_from_json(stored, "deleted_days") if "deleted_days" in stored.fields else None,
         )
+
+
+def _days_from_json(stored: Document, name: str) -> Days:
+    try:
+        first, last = map(date.fromisoformat, stored.array(name, str))
+    except ValueError:
+        raise stored.invalid(name) from None
+    return Days(first, last)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from datetime import date
+from datetime import date, timedelta
 from functools import cached_property
 from itertools import chain
 
@@ -13,6 +13,7 @@ from headwater._headwater import TableRows
 from headwater.errors import HeadwaterError, MisuseError, StorageError
 from headwater.lake._errors import ConflictError
 from headwater.lake._state.dead_letters import Span
+from headwater.lake._state.partitioning import Days
 from headwater.lake._state.state import Flaw, State
 from headwater.lake._stores.scratch import Scratch, scratch_directory
 from headwater.lake._tables.file_writer import Encoding, FileWriter, by_place
@@ -123,7 +124,7 @@ class Commit:
         """Returns the state with the flaws of the new rows."""
         state = self._state
         if self.expired_rows:
-            state = state.with_flaw(Flaw.DELETED_ROWS)
+            state = state.with_deleted_rows(Days(date.min, self._first_day - timedelta(days=1)))
         if self.bad_rows:
             state = state.with_flaw(Flaw.BAD_ROWS)
         state = state.with_dead_letters(self.dead_letters)
