@@ -12,7 +12,8 @@ import deltalake
 import headwater
 import pytest
 from headwater import lake
-from headwater.errors import MisuseError
+from headwater.errors import HeadwaterError, MisuseError
+from headwater.lake._table_commands import main
 from headwater.lake._tables.commit import Commit
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import Lake, stored_bytes
@@ -211,7 +212,12 @@ def test_the_command(directory: Lake) -> None:
     directory.send([ANN, BOB])
     directory.export()
     erase = ["lake", "erase", directory.to, "--filter", OF_ANN]
-    assert json.loads(command(*erase, "--dry-run", "--json").stdout) == {"rows": 1, "files": 1, "has_history": False}
+    assert json.loads(command(*erase, "--dry-run", "--json").stdout) == {
+        "rows": 1,
+        "files": 1,
+        "has_history": False,
+        "may_have_orphans": False,
+    }
     done = command(*erase)
     assert done.stdout.strip() == b"erased 1 row in 1 file"
     assert b"can bring such rows back" in done.stderr
@@ -312,3 +318,19 @@ def test_a_stored_error_has_no_value(directory: Lake, tmp_path: Path) -> None:
     assert "cannot tell its values" in lake.status(tmp_path / "all", directory.target)[0].error
     lake.erase(tmp_path / "all" / directory.topic, OF_ANN)
     assert EMAIL.encode() not in stored_bytes(tmp_path / "all").lower()
+
+
+def test_a_purge_in_a_catalog_says_that_uncommitted_files_can_remain(
+    directory: Lake, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    catalog = SqlCatalog("test", uri=f"sqlite:///{tmp_path}/catalog.db", warehouse=(tmp_path / "files").as_uri())
+    directory.send([ANN, BOB])
+    killed = patch.object(catalog, "commit_table", side_effect=MisuseError("killed"))
+    with killed, pytest.raises(HeadwaterError, match="killed"):
+        headwater.export(directory.topic, directory.target, "raw.t", catalog=catalog)
+    headwater.export(directory.topic, directory.target, "raw.t", catalog=catalog)
+    done = lake.erase("raw.t", OF_ANN, catalog=catalog, purge=True)
+    assert EMAIL.encode() in stored_bytes(tmp_path / "files")
+    assert done == lake.Erasure(1, 1, has_history=False, may_have_orphans=True)
+    main(action="erase", location="raw.t", filter=OF_ANN, json=False, dry_run=False, purge=True, catalog=catalog)
+    assert "`remove_orphan_files` deletes" in capsys.readouterr().err

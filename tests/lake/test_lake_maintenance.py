@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import errno
 import json
 from collections.abc import Callable
 from pathlib import Path
+from unittest.mock import patch
 
 import headwater
 import pyarrow as pa
@@ -12,7 +14,7 @@ import pytest
 from deltalake import DeltaTable
 from deltalake.exceptions import DeltaError
 from headwater import lake
-from headwater.errors import MisuseError, OffsetError
+from headwater.errors import MisuseError, OffsetError, StorageError
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import Lake
 
@@ -172,3 +174,19 @@ def test_a_run_that_merges_twice_warns_once(directory: Lake, caplog: pytest.LogC
             running.catch_up()
             assert lake.describe_table(directory.to).files < 10
     assert caplog.text.count("gets the rows of merged files again") == 1
+
+
+def test_merge_checks_its_level_and_explains_a_read_only_table(directory: Lake) -> None:
+    directory.send(2)
+    directory.export(commit_records=1)
+    with pytest.raises(MisuseError, match="`zstd_level` must be a number from 1 to 22"):
+        lake.merge(directory.to, zstd_level=23)
+    read_only = patch.object(Path, "mkdir", side_effect=PermissionError(errno.EACCES, "Permission denied"))
+    with read_only, pytest.raises(StorageError, match="Permission denied"):
+        lake.merge(directory.to)
+
+
+def test_all_functions_explain_an_invalid_path(directory: Lake, tmp_path: Path) -> None:
+    for function in (lake.merge, lake.describe_table, lambda path: lake.status(path, directory.target)):
+        with pytest.raises(StorageError, match="too long"):
+            function(tmp_path / ("x" * 300))

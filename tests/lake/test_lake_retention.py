@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 import shutil
 from collections.abc import Callable
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 from pathlib import Path
+from typing import Any
 from unittest.mock import Mock, patch
 
 import headwater
@@ -14,7 +15,10 @@ import pytest
 from deltalake import DeltaTable
 from headwater import lake
 from headwater.errors import DataLossError, DataLossWarning, MisuseError
-from headwater.lake._formats.detection import store_at
+from headwater.lake._commits.retention import prune
+from headwater.lake._formats.detection import open_table, store_at
+from headwater.lake._stores.local import LocalStore
+from headwater.lake._tables.files import Storage
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import MARCH_1_MS, Lake
 
@@ -165,3 +169,38 @@ def test_a_clock_that_is_ahead_removes_nothing(local: Lake, clock: Mock) -> None
     with pytest.warns(Warning, match="ahead of the cluster's"):
         local.export(retention="7d")
     assert len(local.column()) == 2
+
+
+@pytest.mark.parametrize("format", ["iceberg", "delta"])
+@pytest.mark.parametrize("is_committed", [True, False])
+def test_retention_beside_an_export_of_an_expired_day_leaves_no_missing_file(
+    new_lake: Callable[..., Lake], format: str, is_committed: bool
+) -> None:
+    table = new_lake(format)
+    table.send(1, days=[4])
+    table.export(partition_by="__timestamp")
+    table.send(1, days=[0])
+    pruning = open_table(table.to, None, None)
+    storage = type(pruning.storage)
+    own_paths = storage.own_paths
+    upload = LocalStore.upload
+
+    def export_and_list(self: Storage) -> set[str]:
+        race.stop()
+        table.export()
+        return own_paths(self)
+
+    def upload_and_prune(*arguments: Any) -> None:
+        race.stop()
+        upload(*arguments)
+        prune(pruning, date(2026, 3, 4))
+
+    if is_committed:
+        (race := patch.object(storage, "own_paths", export_and_list)).start()
+        prune(pruning, date(2026, 3, 4))
+    else:
+        (race := patch.object(LocalStore, "upload", upload_and_prune)).start()
+        table.export()
+    pruning.refresh()
+    assert pruning.storage.missing(pruning.entries()) == []
+    assert table.column() == ([0] if is_committed else [0, 1])

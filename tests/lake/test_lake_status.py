@@ -9,13 +9,16 @@ import sys
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
+from unittest.mock import patch
 from urllib.request import urlopen
 
 import headwater
 import polars as pl
 import pytest
 from headwater import lake
-from headwater.errors import CorruptRecordError, HeadwaterError
+from headwater.errors import AuthorizationError, CorruptRecordError, HeadwaterError
+from headwater.lake._records.plans import Plans
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import Lake
 from support.server import headwater as command
@@ -137,3 +140,33 @@ def test_a_following_export_serves_metrics(new_lake: Callable[..., Lake], tmp_pa
             until(lambda: expected <= scrape(), scrape)
         finally:
             process.kill()
+
+
+def test_a_denied_topic_only_fails_its_own_table(
+    new_lake: Callable[..., Lake], tmp_path: Path, broker: headwater.Broker
+) -> None:
+    denied = new_lake()
+    allowed = new_lake()
+    for table in (denied, allowed):
+        table.send(2)
+        table.export()
+        table.send(1)
+    plan = Plans.plan
+
+    def deny(plans: Plans, *arguments: Any) -> Any:
+        if plans.topic == denied.topic:
+            raise AuthorizationError("not allowed")
+        return plan(plans, *arguments)
+
+    with patch.object(Plans, "plan", deny):
+        found = {each.topic: (each.rows, each.lag, each.error) for each in lake.status(tmp_path, broker)}
+    assert found == {denied.topic: (2, None, "not allowed"), allowed.topic: (2, 1, None)}
+
+
+def test_a_cluster_that_does_not_answer_fails_the_whole_status(directory: Lake) -> None:
+    directory.send(1)
+    directory.export()
+    with headwater.Broker() as stopped:
+        address = stopped.bootstrap_servers
+    with pytest.raises(HeadwaterError, match=address):
+        lake.status(directory.to, address, config={"default.api.timeout.ms": 200})

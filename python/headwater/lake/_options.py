@@ -157,23 +157,32 @@ def _check_target(to: object, read: ReadOptions) -> None:
         )
 
 
+def check_zstd_level(level: int) -> None:
+    if level not in range(1, 23):
+        raise _misuse("zstd_level", "must be a number from 1 to 22")
+
+
+def _misuse(name: str, problem: str, *mentioned: str) -> MisuseError:
+    return MisuseError(f"`{name}` {problem}", arguments=dict.fromkeys([name, *mentioned]))
+
+
 def _check_options(read: ReadOptions, write: WriteOptions, *, is_offline: bool) -> None:
-    holds = write.hold_retention
-    for name, is_wrong, problem in [
-        ("commit_records", write.commit_records is not None and not write.commit_records >= 1, "must be at least 1"),
-        ("zstd_level", write.zstd_level not in range(1, 23), "must be a number from 1 to 22"),
-        ("retype", write.retype and write.overwrite, "does not apply together with `overwrite`"),
-        ("bad_rows", write.dead_letters and read.bad_rows, "does not apply together with `dead_letters`"),
-        ("dead_letters", write.dead_letters and is_offline, "needs a running broker"),
-        ("group", not isinstance(write.group, str | None), "must be the name of a group"),
-        ("group", write.group and is_offline, "needs a running broker"),
-        ("hold_retention", holds and is_offline, "needs a running broker"),
-        ("hold_retention", holds and read.end is not None, "would keep the records after `end` forever"),
-        ("hold_retention", holds and read.partitions, "would keep the other `partitions` forever"),
-    ]:
-        if is_wrong:
-            mentioned = dict.fromkeys([name, "dead_letters", "overwrite", "end", "partitions"])
-            raise MisuseError(f"`{name}` {problem}", arguments=mentioned)
+    if write.commit_records is not None and not write.commit_records >= 1:
+        raise _misuse("commit_records", "must be at least 1")
+    check_zstd_level(write.zstd_level)
+    if write.retype and write.overwrite:
+        raise _misuse("retype", "does not apply together with `overwrite`", "overwrite")
+    if write.dead_letters and read.bad_rows:
+        raise _misuse("bad_rows", "does not apply together with `dead_letters`", "dead_letters")
+    if not isinstance(write.group, str | None):
+        raise _misuse("group", "must be the name of a group")
+    for name in ("dead_letters", "group", "hold_retention"):
+        if is_offline and getattr(write, name):
+            raise _misuse(name, "needs a running broker")
+    if write.hold_retention and read.end is not None:
+        raise _misuse("hold_retention", "would keep the records after `end` forever", "end")
+    if write.hold_retention and read.partitions:
+        raise _misuse("hold_retention", "would keep the other `partitions` forever", "partitions")
     if write.group is not None:
-        ReaderGroup.check_name(write.group, bool(holds))
+        ReaderGroup.check_name(write.group, bool(write.hold_retention))
     check_on_data_loss(read.on_data_loss)

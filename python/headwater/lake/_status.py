@@ -10,16 +10,18 @@ from typing import Any
 
 from headwater._clients.read_options import ReadOptions
 from headwater._clients.types import ClusterOrFiles, Offsets
-from headwater._headwater import pinned
+from headwater._headwater import BackupSnapshot, pinned, topic_names
 from headwater._process.extras import require
-from headwater.errors import BrokerError, HeadwaterError, StorageError
+from headwater.errors import HeadwaterError
 from headwater.lake._formats.detection import Location, open_table
 from headwater.lake._readers.lakes import Lake
 from headwater.lake._records.plans import Plans, ends_of, pin
 from headwater.lake._state.reading import Reading
 from headwater.lake._state.state import Flaw, State
+from headwater.lake._stores.store import storage_errors
 from headwater.lake._tables.stored_rows import count_bad_rows
 from headwater.lake._tables.table import Format, Table, until_no_conflict
+from headwater.lake._workers.selection import is_missing_topic
 
 
 @dataclass(frozen=True)
@@ -43,8 +45,9 @@ def describe_table(
     Args:
         table, catalog, storage_options: as `to`, `catalog` and `storage_options` of `Exporter`.
     """
-    opened = open_table(table, None, catalog, storage_options)
-    files = until_no_conflict(opened, opened.files)
+    with storage_errors():
+        opened = open_table(table, None, catalog, storage_options)
+        files = until_no_conflict(opened, opened.files)
     state = opened.state
     if state is None:
         return None
@@ -67,12 +70,13 @@ class TableStatus:
         topic: None if the table cannot be read.
         rows: the rows that it has now.
         bad_rows: those with `__value_error` or `__key_error`.
-        lag: the number of offsets that remain to be exported; None if its topic does not exist.
+        lag: the number of offsets that remain to be exported; None if its topic does not exist or cannot be read.
         last_commit: None if it has none, or if an earlier release has not stored the time.
         complete_until: the topic has no record before this time that the table has yet to read, in any partition.
             None if the topic does not exist, or has lost such records.
-        error: what has last stopped its export, unless a later run has caught up.
-        error_time: when that first happened.
+        error: what has last stopped its export, unless a later run has caught up. Otherwise, why the table or its
+            topic cannot be read.
+        error_time: when the export first had that error.
     """
 
     location: str
@@ -108,16 +112,22 @@ def status(
     require("pyarrow", "lake")
     options = ReadOptions(config=config, storage_options=storage_options)
     source = pinned(cluster, storage_options)
+    if not isinstance(source, BackupSnapshot):
+        # Fail once if the cluster is unavailable. Any later error only concerns one table.
+        topic_names(source, config)
+    with storage_errors():
+        locations = list(Lake(lake, catalog, storage_options).tables())
     found = []
-    for location in Lake(lake, catalog, storage_options).tables():
+    for location in locations:
+        known = TableStatus(location)
         try:
-            table = open_table(location, None, catalog, storage_options)
-            stored = _stored(table)
+            with storage_errors():
+                table = open_table(location, None, catalog, storage_options)
+                known = _stored(table)
+            if known.topic:
+                found.append(_with_topic(known, table.state, Plans(known.topic, source, options)))
         except HeadwaterError as error:
-            found.append(TableStatus(location, error=error.message))
-            continue
-        if stored.topic:
-            found.append(_with_topic(stored, table.state, Plans(stored.topic, source, options)))
+            found.append(known if known.error or is_missing_topic(error) else replace(known, error=error.message))
     return found
 
 
@@ -152,13 +162,8 @@ def _with_topic(stored: TableStatus, state: State | None, plans: Plans) -> Table
     start = state.position.checkpoint if state else None
     unread = Reading("bytes", columns=("timestamp",), partitions=reading.partitions)
     limits_ms = [time.time_ns() // 1_000_000, reading.times[1]]
-    try:
-        committed = plans.plan(replace(unread, isolation_level=reading.isolation_level), start)
-        lag = sum(ends_of(committed).values()) - sum(pin(committed).values())
-    except (BrokerError, StorageError) as error:
-        if error.code != "UNKNOWN_TOPIC_OR_PARTITION":
-            raise
-        return stored
+    committed = plans.plan(replace(unread, isolation_level=reading.isolation_level), start)
+    lag = sum(ends_of(committed).values()) - sum(pin(committed).values())
     if state is None or any(loss.kind != "compacted" for loss in committed.losses):
         return replace(stored, lag=lag)
     # A later offset can have an earlier time, and an open transaction can still commit.

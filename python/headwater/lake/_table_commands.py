@@ -30,6 +30,12 @@ def _erase(*, location: str, filter: str, json: bool, **options: Any) -> int:
             print(
                 "note: earlier versions of the table keep such rows; `--purge` deletes these versions", file=sys.stderr
             )
+        if done.may_have_orphans:
+            print(
+                "note: a killed export can leave files with such rows in a catalog's table, even after `--purge`; "
+                "Iceberg's `remove_orphan_files` deletes them",
+                file=sys.stderr,
+            )
         print(
             "note: the topic is unchanged, so `export --overwrite`, a rollback of the table, and records that are not "
             "yet exported can bring such rows back",

@@ -26,7 +26,7 @@ from headwater.lake._records.columns import without_fields
 from headwater.lake._state.rules import address_fields
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import storage_errors
-from headwater.lake._tables.commit import Commit, committing
+from headwater.lake._tables.commit import Commit, commit_nothing, committing
 from headwater.lake._tables.file_writer import Encoding
 from headwater.lake._tables.files import DataFile
 from headwater.lake._tables.stored_rows import Readers
@@ -44,11 +44,14 @@ class Erasure:
         rows: the rows that match.
         files: the number of files that have them.
         has_history: whether earlier versions of the table can still have such rows.
+        may_have_orphans: whether the files of an export that was killed before its commit can still have such rows,
+            even after a purge. That applies to a catalog, where Iceberg's `remove_orphan_files` deletes these files.
     """
 
     rows: int
     files: int
     has_history: bool
+    may_have_orphans: bool = False
 
 
 def erase(
@@ -95,7 +98,7 @@ def erase(
                 found = _erase_and_purge(opened, eraser) if purge else eraser.erase()
                 eraser.check_forgotten()
             has_history = opened.lists_files and (dry_run or not purge)
-            return Erasure(sum(found.values()), len(found), has_history)
+            return Erasure(sum(found.values()), len(found), has_history, may_have_orphans=catalog is not None)
 
     return watched("erase", erase_all, log)
 
@@ -197,8 +200,7 @@ class _Eraser:
 
     def _commit_nothing(self) -> None:
         self._table.check_no_gap()
-        with committing(self._table, self._state, Encoding(1)) as commit:
-            commit.append([])
+        commit_nothing(self._table)
 
     def _has_emptied_folder(self, found: Mapping[DataFile, int]) -> bool:
         remaining = until_no_conflict(self._table, self._table.files)

@@ -16,6 +16,8 @@ from headwater.lake._commits.retention import prune
 from headwater.lake._errors import ConflictError, MissingFileError
 from headwater.lake._formats.detection import Location, open_existing
 from headwater.lake._messages import log
+from headwater.lake._options import check_zstd_level
+from headwater.lake._stores.store import storage_errors
 from headwater.lake._tables.commit import FILE_BYTES_MAX, SMALL_BYTES_MAX, committing
 from headwater.lake._tables.file_writer import Encoding
 from headwater.lake._tables.files import DataFile, Place, replaced_files
@@ -48,9 +50,10 @@ def merge(
         MisuseError: the table does not exist.
         StorageError: other writers committed first 20 times; let the exporter merge, with `merge=True`.
     """
+    check_zstd_level(zstd_level)
 
     def merge_all() -> int:
-        with interruptible():
+        with interruptible(), storage_errors():
             opened, _ = open_existing(table, catalog, storage_options)
             prune(opened)
             return merge_files(opened, Encoding(zstd_level), only_similar=False)

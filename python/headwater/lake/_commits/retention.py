@@ -14,6 +14,8 @@ from time import time
 
 from headwater.lake._messages import log, warn
 from headwater.lake._options import DAY_SECONDS
+from headwater.lake._state.state import State
+from headwater.lake._tables.commit import commit_nothing
 from headwater.lake._tables.stored_rows import describe_files, report_missing
 from headwater.lake._tables.table import EPOCH, Table, change_newest
 
@@ -63,25 +65,29 @@ def _prune_loaded(table: Table, first_day: date | None, accepted_gap: str | None
         else:
             kept.append(file)
     missing = table.storage.missing(kept)
+    # Another exporter may be about to commit one of these files. So list them first, and only delete them after a
+    # commit, which makes that one fail.
+    unused = _paths_before(table, table.state, first_day - GRACE) if first_day else []
+    if (expired or missing or unused) and table.gap != accepted_gap:
+        table.check_no_gap()
     if expired or missing:
-        if table.gap != accepted_gap:
-            table.check_no_gap()
         state = table.state.with_deleted_rows_in(file.folder for file in expired + missing)
         transaction = table.begin(state, deletes_replaced=state.has_keys)
         transaction.remove(state, expired + missing)
+    elif unused:
+        commit_nothing(table)
     if expired:
         log.info("the retention has removed %s from `%s`", describe_files(table, expired), table.name)
     if missing:
         report_missing(table, missing)
-    if first_day:
-        _delete_periods(table, first_day - GRACE)
+    table.storage.delete(unused, keeping=kept)
 
 
-def _delete_periods(table: Table, first_day: date) -> None:
-    """Deletes our data files of the periods that end before a day, which only earlier versions list."""
-    level = table.state.partitioning.time_level if table.state else None
+def _paths_before(table: Table, state: State, first_day: date) -> list[str]:
+    """Returns our data files of the periods that end before a day, whether or not a version lists them."""
+    level = state.partitioning.time_level
     if level is None:
-        return
+        return []
     period = re.compile(rf"(?:^|/){level.added_column}=([0-9-]+)/")
 
     def has_expired(path: str) -> bool:
@@ -89,4 +95,4 @@ def _delete_periods(table: Table, first_day: date) -> None:
         days = level.days_of(found[1]) if found else None
         return days is not None and days.last < first_day
 
-    table.storage.delete(filter(has_expired, table.storage.own_paths()))
+    return list(filter(has_expired, table.storage.own_paths()))

@@ -45,6 +45,13 @@ def committing(table: Table, state: State, encoding: Encoding, first_day: date =
             raise ConflictError from None
 
 
+def commit_nothing(table: Table) -> None:
+    """Adds a version without changes, so that the unfinished commits of other writers fail with a conflict."""
+    assert table.state is not None
+    with committing(table, table.state, Encoding(1)):
+        pass
+
+
 class Commit:
     """The files of one commit."""
 
