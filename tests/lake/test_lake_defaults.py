@@ -17,7 +17,7 @@ from headwater._runtime.topics import without_private_topics
 from headwater.errors import CorruptRecordError, DataLossError, DataLossWarning, MisuseError, StorageError
 from headwater.lake._commits.merge import SIMILAR_FILES_MIN
 from headwater.lake._formats.parquet.table import ParquetDirectory
-from headwater.lake._readers import rows
+from headwater.lake._readers import tail
 from headwater.lake._records.feed import Feed
 from headwater.lake._workers.selection import Selection
 from support.lakes import Lake
@@ -199,14 +199,14 @@ def test_a_scan_that_is_overtaken_during_inference_has_all_fields(
 def test_an_overtaken_scan_repeats_no_row(directory: Lake, on_data_loss: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def two_rows_and_the_rest(plan: Plan) -> Iterator[Any]:
         monkeypatch.undo()
-        yield from rows._events(plan.narrow({0: (0, 3)}))
+        yield from tail._batches(plan.narrow({0: (0, 3)}))
         # The table takes over the records up to 5, and the topic keeps the others.
         directory.export(end=3, merge=True)
         headwater.Admin(directory.target).delete_records({(directory.topic, 0): 3, (directory.topic, 1): 3})
-        yield from rows._events(plan.narrow({1: (1, 4)}))
+        yield from tail._batches(plan.narrow({1: (1, 4)}))
 
     scan = pinned_scan(directory, columns=["n"], on_data_loss=on_data_loss)
-    monkeypatch.setattr(rows, "_events", two_rows_and_the_rest)
+    monkeypatch.setattr(tail, "_batches", two_rows_and_the_rest)
     assert sorted(pa.table(scan)["n"].to_pylist()) == list(range(8))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pickle
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -9,7 +10,7 @@ from unittest.mock import patch
 import headwater
 import pytest
 from headwater import lake
-from headwater.errors import DataLossError, DataLossWarning
+from headwater.errors import DataLossError, DataLossWarning, StorageError
 from support.lakes import Lake
 
 
@@ -74,3 +75,19 @@ def test_records_that_an_export_with_a_start_time_has_skipped(directory: Lake) -
     with pytest.raises(DataLossError, match="does not have all records"):
         copy(directory, "2026-03-02")
     assert len(notes(directory, "2026-03-02")) == 1
+
+
+def test_a_running_scan_does_not_continue_in_a_table_with_a_new_gap(directory: Lake) -> None:
+    directory.send(2, days=[0, 1])
+    export(directory)
+    lake.erase(directory.to, "n = 0")
+    directory.send(4, days=[1])
+    # A pickled scan has no records in memory.
+    scan = pickle.loads(
+        pickle.dumps(headwater.scan(directory.topic, directory.target, lake=directory.to, start="2026-03-02"))
+    )
+    export(directory)
+    headwater.Admin(directory.target).delete_records(directory.topic)
+    lake.erase(directory.to, "n = 3")
+    with pytest.raises(StorageError, match="moved from the topic to its table"):
+        scan.to_arrow()

@@ -55,6 +55,10 @@ def _search(may_match: Condition, column: str, values: range) -> Interval:
     return first, end
 
 
+def overlap(one: range, other: range) -> range:
+    return range(max(one.start, other.start), min(one.stop, other.stop))
+
+
 def intersect(*intervals: Interval) -> Interval:
     firsts = [first for first, _ in intervals if first is not None]
     ends = [end for _, end in intervals if end is not None]

@@ -15,7 +15,7 @@ from headwater._process.extras import require
 from headwater.errors import HeadwaterError
 from headwater.lake._formats.detection import Location, open_table
 from headwater.lake._readers.lakes import Lake
-from headwater.lake._records.plans import Plans, ends_of, pin
+from headwater.lake._records.plans import Plans, ends_of, start_offsets_of
 from headwater.lake._state.reading import Reading
 from headwater.lake._state.state import Flaw, State
 from headwater.lake._stores.store import storage_errors
@@ -163,7 +163,7 @@ def _with_topic(stored: TableStatus, state: State | None, plans: Plans) -> Table
     unread = Reading("bytes", columns=("timestamp",), partitions=reading.partitions)
     limits_ms = [time.time_ns() // 1_000_000, reading.times[1]]
     committed = plans.plan(replace(unread, isolation_level=reading.isolation_level), start)
-    lag = sum(ends_of(committed).values()) - sum(pin(committed).values())
+    lag = sum(ends_of(committed).values()) - sum(start_offsets_of(committed).values())
     if state is None or any(loss.kind != "compacted" for loss in committed.losses):
         return replace(stored, lag=lag)
     # A later offset can have an earlier time, and an open transaction can still commit.

@@ -8,7 +8,7 @@ from headwater.errors import MisuseError
 from headwater.lake._messages import listed
 from headwater.lake._options import Settings
 from headwater.lake._records.feed import Feed, check_topic
-from headwater.lake._records.plans import pin
+from headwater.lake._records.plans import start_offsets_of
 from headwater.lake._state.partitioning import Partitioning
 from headwater.lake._state.reading import Reading, check_unchanged
 from headwater.lake._state.state import State
@@ -61,7 +61,7 @@ def check_keeps_rules(table: Table, given: Reading) -> None:
 def check_has_records(feed: Feed, table: Table) -> None:
     """Raises a `DataLossError` if a table certainly has rows whose records the topic has deleted."""
     assert table.state is not None
-    starts = pin(feed.plans.plan(Reading()))
+    starts = start_offsets_of(feed.plans.plan(Reading()))
     if (feed.plans.topic, starts.topic_id) != (table.state.topic, table.state.position.topic_id):
         return
     records_left = sum(max(offset - starts.get(at, 0), 0) for at, offset in table.state.offsets.items())

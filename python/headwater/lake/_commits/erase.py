@@ -22,7 +22,7 @@ from headwater.lake._commits.retention import prune
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.detection import Location, open_existing
 from headwater.lake._messages import log
-from headwater.lake._records.columns import without_fields
+from headwater.lake._rules.schema import without_fields
 from headwater.lake._state.rules import address_fields
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import storage_errors

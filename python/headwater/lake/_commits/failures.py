@@ -7,7 +7,7 @@ import time
 from contextlib import suppress
 
 from headwater.errors import HeadwaterError
-from headwater.lake._records.bad_records import without_values
+from headwater.lake._records.engine_text import without_values
 from headwater.lake._state.failure import Failure
 from headwater.lake._state.rules import ADDRESS
 from headwater.lake._tables.table import Table

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from headwater._clients.types import Offsets
 from headwater.lake._messages import log
 from headwater.lake._records.feed import Feed
-from headwater.lake._records.plans import Plans, at_time, ends_of, pin
+from headwater.lake._records.plans import Plans, at_time, ends_of, start_offsets_of
 from headwater.lake._records.recognition import recognized
 from headwater.lake._state.partitioning import Level, Partitioning
 from headwater.lake._state.reading import Unchosen
@@ -50,7 +50,7 @@ def resolve_bounds(feed: Feed, stored: State | None, partitioning: Partitioning)
         if plan.offset_limits[0] is not None:
             log.warning("ignoring the start, because the table continues from its own offsets")
         plan = plans.plan(reading, end=options.end)
-    starts = pin(plan)
+    starts = start_offsets_of(plan)
     feed.accept(plan.losses)
     position = Position(dict(starts), starts.topic_id)
     initial = State(plans.topic, position, reading, partitioning.for_record(reading.record), current=current)
@@ -62,7 +62,7 @@ def end_offsets(plans: Plans, state: State) -> Offsets:
     end_ms = state.reading.times[1]
     if end_ms is None:
         return state.position.checkpoint
-    later = pin(plans.plan(state.reading, at_time(end_ms)))
+    later = start_offsets_of(plans.plan(state.reading, at_time(end_ms)))
     offsets = {at: min(offset, later.get(at, offset)) for at, offset in state.offsets.items()}
     return replace(state.position, offsets=offsets).checkpoint
 
@@ -81,7 +81,7 @@ def ends_at_same_time(plans: Plans, state: State, goal: dict[int, int], records_
     high_ends = goal
     while high_ms - low_ms > 1:
         time_ms = (low_ms + high_ms) // 2
-        later = pin(plan.narrow(unread, (time_ms, None)))
+        later = start_offsets_of(plan.narrow(unread, (time_ms, None)))
         ends = {at: min(max(later[at], first), end) for at, (first, end) in unread.items()}
         count = sum(ends.values()) - sum(state.offsets.values())
         if count > records_max:

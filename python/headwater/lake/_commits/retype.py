@@ -13,11 +13,12 @@ from headwater.errors import MisuseError
 from headwater.lake._messages import listed, log
 from headwater.lake._records.bad_records import warn_about_bad_rows
 from headwater.lake._records.column_warnings import warn_about_mixed_meanings, warn_about_new_columns
-from headwater.lake._records.columns import ERROR_COLUMNS, hidden_columns, with_columns, with_rules
+from headwater.lake._records.columns import ERROR_COLUMNS, adopt_fields, hidden_columns
 from headwater.lake._records.encoded_types import check_encoded_types
 from headwater.lake._records.inference import next_records, types_of, with_ordering_columns
 from headwater.lake._records.plans import Plans
 from headwater.lake._records.type_changes import becoming_text, changed_types
+from headwater.lake._rules.schema import columns_after_rules
 from headwater.lake._state.rules import covers
 from headwater.lake._state.state import Flaw, State
 from headwater.lake._stores.store import SLOW_SECONDS
@@ -113,12 +114,12 @@ def _plan(
         # Numbers and times only become text if that type is chosen.
         texts = [name for name in becoming_text(state.fields, retyping.columns) if name not in kept]
         if not texts:
-            fields = with_rules(retyping.columns, state.reading.rules, state.fields)
+            fields = columns_after_rules(retyping.columns, state.reading.rules, state.fields)
             if hashed:
                 from headwater.lake._rules.masking import overlaid_columns
 
                 fields = overlaid_columns(state.fields, fields)
-            after = with_columns(state, table.schema, found, fields)
+            after = adopt_fields(state, table.schema, found, fields)
             warn_about_mixed_meanings(state, after, found)
             return after, retyping
         kept += texts

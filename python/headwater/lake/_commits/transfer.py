@@ -34,7 +34,7 @@ from headwater.lake._options import Settings, WriteOptions
 from headwater.lake._progress import Progress
 from headwater.lake._records.bad_records import Destination
 from headwater.lake._records.feed import NEW_TABLE_HINT, Feed
-from headwater.lake._records.plans import Plans, ends_of, pin
+from headwater.lake._records.plans import Plans, ends_of, start_offsets_of
 from headwater.lake._rules.options import rules_of_topic
 from headwater.lake._state.reading import Reading
 from headwater.lake._state.state import State
@@ -165,7 +165,7 @@ class Transfer:
             return False
         with interruptible():
             plan = self._plans.plan(self._state.reading, self._state.position.checkpoint)
-            return pin(plan) == self._state.offsets == ends_of(plan) and not plan.losses
+            return start_offsets_of(plan) == self._state.offsets == ends_of(plan) and not plan.losses
 
     def catch_up(self, *, is_following: bool) -> None:
         """Commits the records that exist now."""
@@ -189,8 +189,12 @@ class Transfer:
         """Returns where the export would continue, also if it cannot load its table."""
         state = self._table.state if self._table else None
         if state and state.topic == self.topic:
-            return pin(self._plans.plan(Reading(partitions=state.reading.partitions), state.position.checkpoint))
-        return pin(self._plans.plan(Reading(partitions=self._plans.given.partitions), self.settings.read.start))
+            return start_offsets_of(
+                self._plans.plan(Reading(partitions=state.reading.partitions), state.position.checkpoint)
+            )
+        return start_offsets_of(
+            self._plans.plan(Reading(partitions=self._plans.given.partitions), self.settings.read.start)
+        )
 
     def _catch_up(self, table: Table) -> None:
         if self._must_overwrite and table.state:

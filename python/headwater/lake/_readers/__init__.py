@@ -4,15 +4,16 @@
     table                         |======= files =======|
                             first offsets            position
 
-The topic fills no other gap, because rows that have expired or were erased must not return. The steps of a read:
+The topic fills no other gap, because rows that have expired or were erased must not return. To *pin* a read is to fix
+its files and offsets, so that later commits and records do not change its result. The steps of a read:
 
 1. `lakes.py` finds the table of the topic, and `table_source.py` opens it as a `Source`.
 2. On first use, `pinning.py` fixes the rows as an immutable `Snapshot` (`snapshot.py`). It lists the files
    (`stored_files.py`), and resolves the bounds of the scan (`request.py`) to a `Selection` (`selection.py`).
 3. `gaps.py` finds the selected records that the table lacks, and `checks.py` reports them.
-4. `rows.py` reads the head, the files and the tail, and `columns.py` gives them the columns of a scan.
+4. `rows.py` reads the head, the files and the tail (`tail.py`), and `columns.py` gives them the columns of a scan.
    SQL can instead pass the files to DuckDB (`local_files.py`).
 
 An export may run meanwhile. A read follows rows into a merged file (`stored_files.py`), and from the topic into the
-table (`overtaken.py`). Any other change of its rows is a `FileChangedError`, after which pinning and SQL start again.
+table (`tail.py`). Any other change of its rows is a `FileChangedError`, after which pinning and SQL start again.
 """

@@ -42,9 +42,9 @@ def check_copy(request: Request, snapshot: Snapshot) -> None:
     losses = _lost_at_start([*_possible_deletions(request, snapshot), *request.deletions], snapshot)
     losses += [Loss("deleted", message) for message in selected_gaps(snapshot.stored, snapshot.selection).values()]
     accept(losses, request.plans.options.on_data_loss)
-    if snapshot.combined.reading.rules:
+    if snapshot.result_state.reading.rules:
         raise MisuseError(f"the table `{name}` drops or hashes fields, so it has no original records")
-    if Flaw.REPEATED_OFFSETS in snapshot.combined.flaws:
+    if Flaw.REPEATED_OFFSETS in snapshot.result_state.flaws:
         raise MisuseError(
             f"the topic of `{name}` was recreated or truncated, so its offsets do not order the records",
             hint="select and sort its rows with SQL, and send them with `send_arrow`",
@@ -52,9 +52,9 @@ def check_copy(request: Request, snapshot: Snapshot) -> None:
 
 
 def check_history(snapshot: Snapshot, on_data_loss: str) -> None:
-    """Reports why the rows may give a wrong current state."""
+    """Checks that the table has the complete, ordered history that `current_state` needs."""
     location = snapshot.stored.handle.location
-    state = snapshot.combined
+    state = snapshot.result_state
     if Flaw.REPEATED_OFFSETS in state.flaws:
         raise MisuseError(
             f"the topic of `{location}` was recreated or truncated, so the offsets in the table do not tell "
@@ -99,7 +99,7 @@ def _lost_at_start(deletions: list[Loss], snapshot: Snapshot) -> list[Loss]:
 
 
 def _possible_deletions(request: Request, snapshot: Snapshot) -> list[Loss]:
-    """Returns the deletions that may lie after a start time. The topic only knows that of those by retention."""
+    """Returns the deletions that may lie after a start time. The topic only knows the times of expired records."""
     if snapshot.selection.times_ms[0] is None or snapshot.selection.start != EARLIEST:
         return []
     topic = snapshot.stored.state.topic
@@ -118,7 +118,7 @@ def _warn_of_changed_values(snapshot: Snapshot) -> None:
         warn_about_bad_rows(
             f"values that cannot be decoded or do not fit the columns of `{name}` are null; `__value_error` has the "
             "reason, and `__value_raw` the record",
-            snapshot.combined.schema.inference,
+            snapshot.result_state.schema.inference,
         )
     if Flaw.LOOKALIKES in state.flaws and "variant" in state.columns.types().values():
         warn(

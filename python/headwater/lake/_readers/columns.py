@@ -19,7 +19,7 @@ class ScanColumns:
     """The columns that a scan can select from a snapshot."""
 
     def __init__(self, snapshot: Snapshot) -> None:
-        self._state = snapshot.combined
+        self._state = snapshot.result_state
         self._record = snapshot.record
         self._plan = snapshot.tail.plan
         self._fields = TableColumns(snapshot.fields_text)

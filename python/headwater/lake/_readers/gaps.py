@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from enum import Enum, auto
 from typing import NamedTuple
 
-from headwater.lake._readers.selection import ALL_OFFSETS, ALL_TIMES, Selection, microseconds, overlap, times_of_days
+from headwater._sources.pushdown import overlap
+from headwater.lake._readers.selection import ALL_OFFSETS, ALL_TIMES, Selection, microseconds, times_of_days
 from headwater.lake._readers.stored_files import StoredFiles
 from headwater.lake._state.state import Flaw
 

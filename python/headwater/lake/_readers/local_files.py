@@ -67,7 +67,7 @@ def has_other_values(columns: TableColumns, stored: State, target: State) -> boo
 def local_files(snapshot: Snapshot, columns: TableColumns) -> list[LocalFile] | None:
     """Returns None if these columns need a conversion, or a file is not local or has changed since it was listed."""
     # The files have a `variant` as text in which a string has no quotes.
-    if has_other_values(columns, snapshot.stored.state, snapshot.combined) or "variant" in columns.types().values():
+    if has_other_values(columns, snapshot.stored.state, snapshot.result_state) or "variant" in columns.types().values():
         return None
     table = snapshot.stored.table
     # DuckDB would convert these by other rules, such as with the time zone of its session.

@@ -5,29 +5,30 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
+from typing import NamedTuple
 
 from headwater._headwater import ExportPlan, TableColumns
 from headwater._runtime.checkpoints import warn_of_loss
-from headwater._sources.pushdown import intersect
+from headwater._sources.pushdown import intersect, overlap
 from headwater.errors import CorruptRecordError, MisuseError
 from headwater.lake._errors import FileChangedError
-from headwater.lake._readers.overtaken import check_not_overtaken, unless_overtaken
 from headwater.lake._readers.request import Request, resolve
-from headwater.lake._readers.selection import EARLIEST, overlap
+from headwater.lake._readers.selection import EARLIEST
 from headwater.lake._readers.snapshot import Records, Snapshot, needed_fields
 from headwater.lake._readers.stored_files import StoredFiles, TableHandle
+from headwater.lake._readers.tail import check_not_advanced, rechecking_losses
 from headwater.lake._records.bad_records import first_misfit
-from headwater.lake._records.columns import with_rules
-from headwater.lake._records.feed import Feed
-from headwater.lake._records.plans import Plans, pin
+from headwater.lake._records.feed import Feed, NextRecords
+from headwater.lake._records.plans import Plans, start_offsets_of
+from headwater.lake._rules.schema import columns_after_rules
 from headwater.lake._state.reading import Reading
 from headwater.lake._state.rules import Rules
 from headwater.lake._state.state import Flaw, Position, State
-from headwater.lake._tables.table import CONFLICTS_MAX
+from headwater.lake._tables.table import CONFLICTS_MAX, Table
 
 
 def pin_snapshot(plans: Plans, partitions: Sequence[int] | None) -> tuple[Request, Snapshot]:
-    """Loads the table and pins its topic. Starts again if an export overtakes that."""
+    """Loads the table and pins its topic. Starts again if records move from the topic to the table meanwhile."""
     for _ in range(CONFLICTS_MAX):
         with suppress(FileChangedError):
             return _pin_once(plans, partitions)
@@ -45,11 +46,13 @@ def _pin_once(plans: Plans, partitions: Sequence[int] | None) -> tuple[Request, 
         )
     request = resolve(plans, partitions, stored)
     stored = stored.without_missing(request.selection.among(stored.files, stored.state))
-    stored = stored._replace(state=_with_first_offsets(request, stored))
-    with unless_overtaken(stored):
-        head, tail, combined = _pin_topic(request, stored)
+    stored = stored.with_estimated_first_offsets(request.topic_starts)
+    with rechecking_losses(stored):
+        head, tail, result_state = _pin_topic(request, stored)
+        if _has_lost_records(request.plans, tail):
+            check_not_advanced(stored)
         for records in filter(None, (head, tail)):
-            _check_values_fit(records, combined)
+            _check_values_fit(records, result_state)
     selection = request.selection
     has_start = selection.start != EARLIEST or selection.times_ms[0] is not None
     return request, Snapshot(
@@ -57,70 +60,62 @@ def _pin_once(plans: Plans, partitions: Sequence[int] | None) -> tuple[Request, 
         head=Records.of(head) if head else None,
         stored=stored,
         tail=Records.of(tail),
-        combined=combined,
-        fields_text=_selectable_fields(combined, tail).to_text(),
-        lacks_beginning=not has_start and any(map(request.topic_starts.get, combined.first_offsets or ())),
+        result_state=result_state,
+        fields_text=_selectable_fields(result_state, tail).to_text(),
+        lacks_beginning=not has_start and any(map(request.topic_starts.get, result_state.first_offsets or ())),
     )
 
 
-def _with_first_offsets(request: Request, stored: StoredFiles) -> State:
-    """Takes the first offsets from the rows, if an earlier format has not stored them."""
-    state = stored.state
-    if state.first_offsets is not None or Flaw.REPEATED_OFFSETS in state.flaws:
-        return state
-    starts = request.topic_starts
-    in_both = {at: start for at, start in starts.items() if start < state.offsets[at]}
-    lowest = stored.lowest_values(state.record.offset, in_both)
-    if lowest is None:
-        return state
-    firsts = {at: min(offset, lowest.get(at, offset)) for at, offset in state.offsets.items()}
-    if any(firsts[at] for at in starts) and not any(starts.values()):
-        # The topic has deleted nothing, so the table has only begun late.
-        state = replace(state, flaws=state.flaws - {Flaw.SKIPPED_RECORDS})
-    return state.beginning_at(firsts)
+class _TopicRecords(NamedTuple):
+    head: ExportPlan | None
+    tail: ExportPlan
+    # The state of the table after an export of both.
+    state: State
 
 
-def _pin_topic(request: Request, stored: StoredFiles) -> tuple[ExportPlan | None, ExportPlan, State]:
-    """Returns the head, the tail and the combined state. They get their columns as the commits of an export do."""
+def _pin_topic(request: Request, stored: StoredFiles) -> _TopicRecords:
+    """Pins the head and the tail, and infers their columns in the same way as an export."""
 
-    def warn_unless_overtaken(message: str) -> None:
-        check_not_overtaken(stored)
+    def warn_unless_advanced(message: str) -> None:
+        check_not_advanced(stored)
         warn_of_loss(message)
 
-    selection = request.selection
     table = stored.table
-    feed = Feed(request.plans, warn_of_loss=warn_unless_overtaken)
-    state, ends = feed.resume(stored.state, table.gap, selection.offsets, checks_compaction=True)
+    feed = Feed(request.plans, warn_of_loss=warn_unless_advanced)
+    resumed, ends = feed.resume(stored.state, table.gap, request.selection.offsets, checks_compaction=True)
     # Raises an error if the table lacks a column that the bounds need.
-    needed_fields(state.columns, selection.columns)
-    state = _at_tail(request, state, ends)
-    tail, combined = feed.read_next(table, state, ends)
-
-    head = None
-    ranges = _head_ranges(request, state, ends)
-    if any(ranges.values()):
-        position = Position({at: offsets.start for at, offsets in ranges.items()}, state.position.topic_id)
-        at_head = replace(combined, position=position)
-        # This recognizes the formats if neither the table nor the tail has a record.
-        at_head, head_ends = feed.resume(at_head, None, ranges.__getitem__, checks_compaction=False)
-        without_head = combined
-        head, combined = feed.read_next(table, at_head, head_ends)
-        if (combined.schema, combined.reading) != (without_head.schema, without_head.reading):
-            # The head has changed the columns, so the tail needs them too.
-            tail, combined = feed.read_next(table, replace(combined, position=state.position), ends)
-
-    if _has_lost_records(request.plans, tail):
-        check_not_overtaken(stored)
-    return head, tail, combined
+    needed_fields(resumed.columns, request.selection.columns)
+    before_tail = _before_tail(request, resumed, ends)
+    tail = feed.read_next(table, before_tail, ends)
+    head = _pin_head(feed, table, tail.state, _head_ranges(request, before_tail, ends))
+    if head is None:
+        return _TopicRecords(None, tail.records, tail.state)
+    if (head.state.schema, head.state.reading) == (tail.state.schema, tail.state.reading):
+        return _TopicRecords(head.records, tail.records, head.state)
+    # The head has changed the columns, so the tail needs them too.
+    tail = feed.read_next(table, replace(head.state, position=before_tail.position), ends)
+    return _TopicRecords(head.records, tail.records, tail.state)
 
 
-def _at_tail(request: Request, state: State, ends: dict[int, int]) -> State:
+def _pin_head(feed: Feed, table: Table, state: State, ranges: dict[int, range]) -> NextRecords | None:
+    """Reads the ranges as if they were the next records of a table with this state. Returns None if all are empty."""
+    if not any(ranges.values()):
+        return None
+    position = Position({at: offsets.start for at, offsets in ranges.items()}, state.position.topic_id)
+    # This recognizes the formats if neither the table nor the tail has a record.
+    resumed, ends = feed.resume(replace(state, position=position), None, ranges.__getitem__, checks_compaction=False)
+    return feed.read_next(table, resumed, ends)
+
+
+def _before_tail(request: Request, state: State, ends: dict[int, int]) -> State:
     """Returns a state whose next records are the selected ones after the table."""
     selection = request.selection
-    since, _ = selection.times_ms
+    start_ms, _ = selection.times_ms
     # The records after the end time of the table are not a part of it.
-    _, until = intersect(state.reading.times, selection.times_ms)
-    state = state.with_reading(times=(since if since is None or until is None else min(since, until), until))
+    _, end_ms = intersect(state.reading.times, selection.times_ms)
+    if start_ms is not None and end_ms is not None:
+        start_ms = min(start_ms, end_ms)
+    state = state.with_reading(times=(start_ms, end_ms))
     offsets = {at: min(max(offset, selection.offsets(at).start), ends[at]) for at, offset in state.offsets.items()}
     return replace(state, position=replace(state.position, offsets=offsets))
 
@@ -139,11 +134,12 @@ def _head_ranges(request: Request, state: State, ends: dict[int, int]) -> dict[i
 def _has_lost_records(plans: Plans, records: ExportPlan) -> bool:
     """Returns whether the topic has deleted pinned records. Inference may have skipped them, and lack their fields."""
     firsts = {at: first for at, (first, end) in records.ranges.items() if first < end}
-    return bool(firsts) and any(start > firsts.get(at, start) for at, start in pin(plans.plan(Reading())).items())
+    topic_starts = start_offsets_of(plans.plan(Reading())) if firsts else {}
+    return any(topic_starts.get(at, first) > first for at, first in firsts.items())
 
 
 def _check_values_fit(records: ExportPlan, state: State) -> None:
-    """Stops at a record that would stop an export."""
+    """Raises a `CorruptRecordError` for a value that does not fit its column, as an export would."""
     if problem := first_misfit(records, state):
         hint = '`bad_rows="column"` returns null for such values; an export names the ways to store them'
         raise CorruptRecordError(problem, hint=hint, arguments={"bad_rows": "column"})
@@ -156,4 +152,4 @@ def _selectable_fields(state: State, tail: ExportPlan) -> TableColumns:
     record = state.record
     constant = [name for name in (record.key, record.topic, record.headers) if name not in state.fields.names]
     fields = state.fields.widen(TableColumns(tail.select(constant)))
-    return with_rules(fields, Rules(state.reading.rules.dropped))
+    return columns_after_rules(fields, Rules(state.reading.rules.dropped))

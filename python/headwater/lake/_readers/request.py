@@ -15,7 +15,7 @@ from headwater.lake._messages import warn
 from headwater.lake._readers.selection import EARLIEST, NO_END, Bound, Selection
 from headwater.lake._readers.stored_files import StoredFiles
 from headwater.lake._records.feed import Feed
-from headwater.lake._records.plans import Plans, ends_of, pin
+from headwater.lake._records.plans import Plans, ends_of, start_offsets_of
 
 
 @dataclass(frozen=True, kw_only=True, repr=False)
@@ -26,7 +26,7 @@ class DeletedTopicOptions(ReadOptions):
 
 
 class Request(NamedTuple):
-    """What a scan asks for, and where its topic can deliver that."""
+    """The rows that a scan selects, and which of them its topic still has."""
 
     plans: Plans
     selection: Selection
@@ -47,26 +47,8 @@ def resolve(plans: Plans, partitions: Sequence[int] | None, stored: StoredFiles)
     given_start, given_end = bounds.offset_limits
     topic_starts, topic_ends = zip(*bounds.ranges.values(), strict=True)
     is_recreated = any(loss.kind == "recreated" for loss in bounds.losses)
-
-    def bound(given: int | str | Offsets | None, unset: Bound, in_topic: Sequence[int]) -> Bound:
-        match given:
-            case Offsets() if not (is_recreated and given.topic_id):
-                # The topic moves an offset forward past deleted records, and back after a truncation. Only the
-                # second applies to the table.
-                offsets = {at: min(offset, in_topic[at]) for at, offset in given.items() if at < len(in_topic)}
-                return Bound(unset.default, offsets)
-            case "earliest":
-                return EARLIEST
-            case "latest":
-                return Bound(unset.default, latest)
-            case int() if given < 0:
-                return Bound(unset.default, {at: max(end + given, 0) for at, end in latest.items()})
-            case int():
-                return Bound(given, {})
-        return unset
-
-    start = bound(given_start, EARLIEST, topic_starts)
-    end = bound(given_end, NO_END, topic_ends)
+    start = _offset_bound(given_start, EARLIEST, topic_starts, latest, is_recreated=is_recreated)
+    end = _offset_bound(given_end, NO_END, topic_ends, latest, is_recreated=is_recreated)
     if unknown := {*(partitions or ()), *start.by_partition, *end.by_partition} - latest.keys():
         raise MisuseError(f"the table has no partition {min(unknown)}", hint=f"it has the partitions {sorted(latest)}")
     selection = Selection(state.record, partitions, start, end, bounds.times)
@@ -74,12 +56,38 @@ def resolve(plans: Plans, partitions: Sequence[int] | None, stored: StoredFiles)
     return Request(plans, selection, {at: max(bounds.ranges[at][0], start.at(at)) for at in selected}, deletions)
 
 
+def _offset_bound(
+    given: int | str | Offsets | None,
+    unset: Bound,
+    in_topic: Sequence[int],
+    latest: dict[int, int],
+    *,
+    is_recreated: bool,
+) -> Bound:
+    """Resolves a `start` or an `end` for the table. `in_topic` has its offset in each partition of the topic."""
+    match given:
+        case Offsets() if not (is_recreated and given.topic_id):
+            # The topic moves an offset forward past deleted records, and back after a truncation. Only the second
+            # applies to the table.
+            offsets = {at: min(offset, in_topic[at]) for at, offset in given.items() if at < len(in_topic)}
+            return Bound(unset.default, offsets)
+        case "earliest":
+            return EARLIEST
+        case "latest":
+            return Bound(unset.default, latest)
+        case int() if given < 0:
+            return Bound(unset.default, {at: max(end + given, 0) for at, end in latest.items()})
+        case int():
+            return Bound(given, {})
+    return unset
+
+
 def _pin_bounds(plans: Plans, stored: StoredFiles) -> tuple[Plans, Plan]:
     """Pins the records between the bounds. If the topic does not exist, the returned plans read an empty one."""
     state = stored.state
     bounds = plans.bounds()
     try:
-        pin(bounds)
+        start_offsets_of(bounds)
     except (BrokerError, StorageError) as error:
         if error.code != "UNKNOWN_TOPIC_OR_PARTITION" or state.topic != plans.topic:
             raise

@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from headwater._sources.names import RecordColumns
-from headwater._sources.pushdown import Interval, Where, intersect
+from headwater._sources.pushdown import Interval, Where, intersect, overlap
 from headwater.lake._state.partitioning import Days
 from headwater.lake._state.state import State
 from headwater.lake._tables.files import DataFile
@@ -20,6 +20,9 @@ LONG_MAX = 2**63 - 1
 DAY_MICROSECONDS = 86_400_000_000
 ALL_OFFSETS = range(LONG_MAX)
 ALL_TIMES = range(-LONG_MAX, LONG_MAX)
+
+# The first offset and the end of each partition, as in `Plan.ranges`.
+Ranges = dict[int, tuple[int, int]]
 
 
 class Bound(NamedTuple):
@@ -84,8 +87,14 @@ class Selection:
             times_ms=intersect(self.times_ms, where.times),
         )
 
+    def with_offsets(self, ranges: Ranges) -> Selection:
+        """Returns the same times in exactly these partitions and offsets."""
+        start = Bound(0, {partition: first for partition, (first, _) in ranges.items()})
+        end = Bound(LONG_MAX, {partition: end for partition, (_, end) in ranges.items()})
+        return replace(self, partitions=list(ranges), start=start, end=end)
+
     def among(self, files: Sequence[DataFile], state: State) -> list[DataFile]:
-        """Returns the files whose folders do not rule out these times."""
+        """Returns the files that may have rows of the selected times, judging by their folders."""
         times = self.microseconds
         return [file for file in files if overlap(times, times_of_days(state, state.partitioning.days_of(file.folder)))]
 
@@ -108,10 +117,6 @@ class Selection:
             return bound.default
         indexes = pc.index_in(rows[self.record.partition], pa.array(list(bound.by_partition), pa.int32()))
         return pa.array(list(bound.by_partition.values())).take(indexes).fill_null(bound.default)
-
-
-def overlap(one: range, other: range) -> range:
-    return range(max(one.start, other.start), min(one.stop, other.stop))
 
 
 def microseconds(first_ms: int | None, end_ms: int | None) -> range:

@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from dataclasses import replace
 from typing import NamedTuple
 
-from headwater._headwater import Plan, TableColumns
+import pyarrow as pa
+
+from headwater._display import status_line
+from headwater._headwater import Plan, TableColumns, TableRows
 from headwater._sources.names import RecordColumns
 from headwater._sources.pushdown import Where, intersect
 from headwater._sources.source import TopicSource
 from headwater.errors import MisuseError
 from headwater.lake._readers.selection import Selection
 from headwater.lake._readers.stored_files import StoredFiles
+from headwater.lake._rules.masking import masked
 from headwater.lake._state.rules import covers
 from headwater.lake._state.state import State, only
 from headwater.lake._tables.files import DataFile
@@ -51,8 +57,9 @@ class Snapshot(NamedTuple):
     head: Records | None
     stored: StoredFiles
     tail: Records
-    # The state that the table would have after an export of the head and the tail. All rows get its types.
-    combined: State
+    # The state that the table would have after an export of the head and the tail. All rows get its types, while
+    # `stored.state` describes the files.
+    result_state: State
     # The `TableColumns` that a scan can select, as text for pickling.
     fields_text: str
     # Whether the scan has no start, and both the table and the topic lack the first records.
@@ -71,19 +78,50 @@ class Snapshot(NamedTuple):
         return [number for number in self.tail.plan.ranges if chosen is None or number in chosen]
 
     def selected_files(self) -> list[DataFile]:
-        return self.selection.among(self.stored.files, self.combined)
+        return self.selection.among(self.stored.files, self.result_state)
 
     def with_files(self, files: Sequence[DataFile]) -> Snapshot:
-        return self._replace(stored=self.stored._replace(files=files))
+        return self.with_stored(self.stored.with_files(files))
+
+    def with_stored(self, stored: StoredFiles) -> Snapshot:
+        return self._replace(stored=stored)
+
+    def with_selection(self, selection: Selection) -> Snapshot:
+        # An empty table gets the names of its record columns from the head or the tail.
+        return self._replace(selection=replace(selection, record=self.record))
+
+    def stored_names(self, columns: TableColumns) -> list[str]:
+        """Leaves out the columns that only a scan has, such as the topic."""
+        return [name for name in columns.names if name in self.result_state.fields.names]
+
+    def read_files(self, names: Sequence[str]) -> Iterator[pa.RecordBatch]:
+        """Yields the selected rows of the files, with at least these columns."""
+        state = self.result_state
+        # A batch without columns would lose its number of rows.
+        fields = needed_fields(state.fields, [*names, *self.selection.columns] or state.fields.names[:1])
+        stored = self.stored.with_files(self.selected_files())
+        done = 0
+        total = sum(file.rows for file in stored.files)
+        with closing(status_line.Meter("reading", stored.table.name)) as meter:
+            for rows in stored.read(fields, state):
+                done += len(rows)
+                meter.update(done, total)
+                yield self.selection.apply(rows)
+
+    def masked(self, rows: TableRows, needed: TableColumns) -> TableRows:
+        """Applies the table's rules to records of the topic. Only hashing a `needed` column requires the secret."""
+        rules = self.result_state.reading.rules
+        names = [name for name in rows.columns.names if name in needed.names] if rules else []
+        return masked(TableRows(pa.record_batch(rows).select(names)), rules, needed) if names else rows
 
     def narrow(self, columns: Sequence[str], where: Where) -> Snapshot:
         """Returns at least these columns and rows."""
-        if any(covers(self.record.key, rule) for rule in self.combined.reading.rules.paths):
+        if any(covers(self.record.key, rule) for rule in self.result_state.reading.rules.paths):
             # A rule changes the keys, so the topic cannot be searched for those of the table.
             where = where._replace(keys=None)
-        # The positions tell where to continue if an export overtakes the scan.
+        # The positions tell where to continue if records move from the topic to the table.
         tail = self.tail.narrow([*dict.fromkeys([*columns, *self.position_columns])], where)
-        if where.newest is not None and self.record.timestamp in self.combined.fields.names:
+        if where.newest is not None and self.record.timestamp in self.result_state.fields.names:
             # If the tail has that many rows, it now starts at the oldest of them, and no older row is needed.
             where = where._replace(times=intersect(where.times, (tail.plan.times[0], None)))
         head = self.head.narrow(columns, where) if self.head else None

@@ -20,9 +20,9 @@ from typing import Any, NamedTuple
 import pyarrow as pa
 
 from headwater._headwater import TableColumns
+from headwater._sources.pushdown import overlap
 from headwater.lake._errors import FileChangedError
 from headwater.lake._formats.detection import open_existing
-from headwater.lake._readers.selection import overlap
 from headwater.lake._state.partitioning import Folder
 from headwater.lake._state.state import Flaw, State, only
 from headwater.lake._stores.store import StorageOptions
@@ -56,6 +56,7 @@ class StoredFiles(NamedTuple):
     """Files in the order of their positions, with the state and the `Table.order_id` of their version."""
 
     handle: TableHandle
+    # The state of that version, plus what the scan has found out: missing files and estimated first offsets.
     state: State
     order_id: str | None
     files: Sequence[DataFile]
@@ -80,8 +81,26 @@ class StoredFiles(NamedTuple):
         assert self.table.state is not None
         return self.table.state.first_offsets
 
+    def with_files(self, files: Sequence[DataFile]) -> StoredFiles:
+        return self._replace(files=files)
+
+    def with_estimated_first_offsets(self, topic_starts: dict[int, int]) -> StoredFiles:
+        """Takes the first offsets from the rows, if an earlier format has not stored them."""
+        state = self.state
+        if state.first_offsets is not None or Flaw.REPEATED_OFFSETS in state.flaws:
+            return self
+        in_both = {at: start for at, start in topic_starts.items() if start < state.offsets[at]}
+        lowest = self.lowest_values(state.record.offset, in_both)
+        if lowest is None:
+            return self
+        firsts = {at: min(offset, lowest.get(at, offset)) for at, offset in state.offsets.items()}
+        if any(firsts[at] for at in topic_starts) and not any(topic_starts.values()):
+            # The topic has deleted nothing, so the table has only begun late.
+            state = replace(state, flaws=state.flaws - {Flaw.SKIPPED_RECORDS})
+        return self._replace(state=state.beginning_at(firsts))
+
     def without_missing(self, needed: Sequence[DataFile]) -> StoredFiles:
-        """Moves the `needed` files that were deleted to `missing`. One that was merged just now stays."""
+        """Moves the `needed` files that were deleted to `missing`. A file that was just merged is not missing."""
         absent = {file.path for file in self.table.storage.missing(needed)}
         if not absent:
             return self

@@ -125,7 +125,7 @@ class TableSource(ProjectedSource):
         columns = self._columns
         size = self._view.batch_size
         # A batch without columns would lose its number of rows.
-        needed = columns.typed(columns.sources(self.projection) or self._snapshot.combined.fields.names[:1])
+        needed = columns.typed(columns.sources(self.projection) or self._snapshot.result_state.fields.names[:1])
         for batch in read_rows(self._snapshot, needed):
             rows = columns.projected(batch, self.projection)
             yield from (rows.slice(first, size) for first in range(0, len(rows), size))
@@ -139,7 +139,7 @@ class TableSource(ProjectedSource):
         if not found:
             return None
         tail = _source_of(snapshot.with_files([]), self._view, self.projection)
-        return LocalFiles(found, snapshot.selection, tail, snapshot.combined.topic, columns.derives_tombstones)
+        return LocalFiles(found, snapshot.selection, tail, snapshot.result_state.topic, columns.derives_tombstones)
 
     def count(self) -> int:
         return count_rows(self._snapshot)

@@ -6,26 +6,25 @@ default, a table stores an undecodable record as a row of nulls with its raw byt
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import Enum, auto
 
 from headwater._headwater import ExportPlan, Inference, TableColumns
 from headwater.errors import CorruptRecordError, MisuseError
-from headwater.lake._messages import quoted, warn
+from headwater.lake._messages import warn
 from headwater.lake._records.columns import ERROR_COLUMNS
+from headwater.lake._records.engine_text import advice_for_exports, without_values
 from headwater.lake._records.plans import fetching
+from headwater.lake._records.schema_hints import KEY_TYPE_HINT, type_change_hint
 from headwater.lake._state.reading import Reading, Unchosen
 from headwater.lake._state.state import State
 
-# What precedes the value in the reason of a bad row.
-_BEFORE_VALUE = ", got "
 _ARGUMENTS = {"bad_rows": "column", **dict.fromkeys(["dead_letters", "value_schema", "key_schema", "columns"])}
 _RETYPE_HINT = (
     "if a value only needs another type, an export with `retype=True` and that type in `value_schema` repairs its row; "
     "a record that cannot be decoded, such as a JSON array in a table of objects, stays bad"
 )
-_NEW_TABLE_HINT = "the current state keeps the type of its keys, so export to a new table"
 # For objects whose top-level keys are data, such as ids.
 _DATA_KEYS_HINT = (
     "; fields beyond the limit of 4,096 get no column, so name the real fields in `value_schema`, and add `__value` to "
@@ -95,10 +94,7 @@ def naming_choices(records: ExportPlan, state: State) -> Iterator[None]:
         if not error.arguments or {"current_state", "filter"} & {*error.arguments}:
             raise
         own = _error(error.message, records, state)
-        # Keep the decoder's advice on formats and schemas. Cut off its last clause, which only applies to scans.
-        advice = error.hint or ""
-        if "bad_rows" in error.arguments:
-            advice = advice.rpartition("; ")[0]
+        advice = advice_for_exports(error)
         hint = f"{advice}; otherwise, {own.hint}" if advice else own.hint
         raise CorruptRecordError(own.message, error.code, hint=hint, arguments=error.arguments | _ARGUMENTS) from None
 
@@ -118,14 +114,9 @@ def naming_filter_choices(state: State) -> Iterator[None]:
         raise CorruptRecordError(error.message, error.code, hint=hint, arguments=error.arguments | _ARGUMENTS) from None
 
 
-def without_values(problem: str) -> str:
-    """Cuts off the value that the reason of a bad record quotes."""
-    return problem.partition(_BEFORE_VALUE)[0]
-
-
 def _error(problem: str, records: ExportPlan, state: State) -> CorruptRecordError:
     """Returns the error for a bad record. Its hint offers another type, dead letters, and a row of nulls."""
-    change = _type_change_hint(records.inference.misfits if records.inference else [], state)
+    change = type_change_hint(records.inference.misfits if records.inference else [], state)
     keep = '`bad_rows="column"` stores null, and keeps the record in `__value_raw`'
     if state.reading.leaves_out_fields:
         # The quoted value may be an object with fields that the table leaves out.
@@ -138,36 +129,6 @@ def _error(problem: str, records: ExportPlan, state: State) -> CorruptRecordErro
     if records.inference and records.inference.has_data_keys:
         hint += _DATA_KEYS_HINT
     return CorruptRecordError(problem, hint=hint, arguments=_ARGUMENTS)
-
-
-def _type_change_hint(misfits: Sequence[str], state: State) -> str:
-    schema = "the new type in `value_schema`"
-    if any(name.startswith(state.record.key) for name in misfits):
-        if state.has_keys:
-            return _NEW_TABLE_HINT
-        schema = "the new type in `key_schema`"
-    elif misfits and state.reading.value_schema is None and (fields := _as_text(misfits, state.fields.types())):
-        schema = f'`value_schema="{fields}"`'
-    return f"one export with `retype=True` and {schema} changes the type of the column"
-
-
-def _as_text(paths: Sequence[str], types: Mapping[tuple[str, ...], str], parent: tuple[str, ...] = ()) -> str | None:
-    """Returns a partial schema in which the fields with these paths are text; None if one is inside a list or a map."""
-    inner: dict[str, list[str]] = {}
-    for path in paths:
-        # The name of a field can itself have a dot.
-        name, _, rest = (path, "", "") if (*parent, path) in types else path.partition(".")
-        inner.setdefault(name, []).append(rest)
-    fields = []
-    for name, rests in inner.items():
-        kind = "string"
-        if all(rests):
-            members = types.get((*parent, name)) == "struct" and _as_text(rests, types, (*parent, name))
-            if not members:
-                return None
-            kind = f"struct<{members}>"
-        fields.append(f"{name if name.isidentifier() else quoted(name)} {kind}")
-    return ", ".join([*fields, "..."])
 
 
 def warn_about_bad_rows(problem: str, inference: Inference | None, hint: str = _RETYPE_HINT) -> None:
@@ -189,7 +150,7 @@ def warn_about_misfits(state: State, records: ExportPlan, rows: int) -> None:
             "not fit are null, and `__value_raw` or `__key_raw` has each record"
         )
         has_bad_keys = state.has_keys and any(name.partition(".")[0] == state.record.key for name in fields)
-        warn_about_bad_rows(problem, records.inference, _NEW_TABLE_HINT if has_bad_keys else _RETYPE_HINT)
+        warn_about_bad_rows(problem, records.inference, KEY_TYPE_HINT if has_bad_keys else _RETYPE_HINT)
     elif has_chosen_types and state.reading.bad_rows is None:
         # Inference does not look at the fields with chosen types, so it has not counted their bad values.
         warn(

@@ -6,8 +6,7 @@ from headwater._arguments.schemas import is_partial
 from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS, renamings
 from headwater.lake._messages import listed, warn
 from headwater.lake._records.columns import RecordTypes
-from headwater.lake._records.type_changes import types_by_name
-from headwater.lake._state.state import State
+from headwater.lake._state.state import State, types_by_name
 
 
 def warn_about_mixed_meanings(before: State, after: State, found: RecordTypes) -> None:

@@ -1,23 +1,22 @@
-"""Decides the columns of a commit. Every rule about them belongs here, and nothing here reads the topic or a file.
+"""Decides the columns of a commit. These functions are pure: they read neither the topic nor a file.
 
-    state ─► `columns_to_read` ─► the engine infers ─► `RecordTypes` ─► `next_columns` ─► the next state, or an error
+    state ─► `columns_to_read` ─► the engine infers ─► `RecordTypes` ─► `evolve_schema` ─► the next state, or an error
 
 The engine only widens a stored column to a type that keeps its values; see `types/widening.rs` in `headwater-arrow`.
-`restricted` adds two limits that depend on the new types. If one applies, the caller infers the records once more.
+`with_type_limits` adds two limits that depend on the new types. If one applies, the caller infers the records again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from headwater._headwater import Inference, Migration, TableColumns
-from headwater._process.extras import require
 from headwater._sources.names import ACTION, ALL_FIELDS, DECODED, KEY_ERRORS, TOMBSTONE, VALUE_ERRORS
 from headwater.errors import MisuseError
-from headwater.lake._records.type_changes import changed_types, types_by_name
-from headwater.lake._state.rules import Rules, field_names
-from headwater.lake._state.state import State
+from headwater.lake._records.type_changes import changed_types
+from headwater.lake._rules.schema import columns_after_rules, inference_after_rules, without_dropped_fields
+from headwater.lake._state.state import State, types_by_name
 from headwater.lake._tables.schema import TableSchema
 
 ERROR_COLUMNS = VALUE_ERRORS + KEY_ERRORS
@@ -64,7 +63,7 @@ def _chosen_columns(state: State) -> list[str]:
 
 
 def _default_columns(state: State) -> list[str]:
-    """A table keeps the columns of the record that it has already."""
+    """Returns the columns without the option `columns`. A metadata column that a table has once had stays."""
     reading = state.reading
     if not reading.is_decoded:
         return list(state.record)
@@ -88,39 +87,53 @@ def hidden_columns(state: State, found: RecordTypes) -> list[str]:
     return [*unused, ACTION, TOMBSTONE] if state.has_keys else unused
 
 
-def next_columns(state: State, table: TableSchema, found: RecordTypes) -> State:
-    """Returns the state whose columns hold the rows of a table and new records, or raises a `MisuseError`."""
-    if not state.reading.has_had_rows:
-        # The columns of a table without rows are only guesses.
-        state = state.with_schema(columns=TableColumns(), original_columns=None, inference=None, time_types={})
-        state = state.with_reading(has_had_rows=found.has_rows)
-    rules = state.reading.rules
-    if rules:
-        state = without_fields(state, [names for names, _ in field_names(state.fields) if rules.drops(".".join(names))])
-    # The raw bytes of a bad record would have the fields that the rules remove.
-    hidden = [*hidden_columns(state, found), *(ERROR_COLUMNS if rules else ())]
-    migrated = Migration(state.schema.inference, _inference_after(state, found)).columns(state.fields)
-    fields = migrated.widen(with_rules(found.columns.without(hidden), rules, state.fields))
-    if found.has_rows and "__type" not in fields.names:
-        state = state.with_schema(record_type=next(iter(state.schema.record_types), found.record_type))
-    after = with_columns(state, table, found, fields)
+def evolve_schema(state: State, table: TableSchema, found: RecordTypes) -> State:
+    """Returns the state whose columns hold both the stored rows and the new records, or raises a `MisuseError`."""
+    before = without_dropped_fields(_without_guessed_columns(state, found))
+    fields = _widened_fields(before, found)
+    after = adopt_fields(_with_record_type(before, found, fields), table, found, fields)
     if table.state and state.reading.value_schema not in (None, table.state.reading.value_schema):
-        _check_chosen_json(state.fields, after.fields)
+        _check_chosen_json(before.fields, after.fields)
     return after
 
 
-def with_columns(state: State, table: TableSchema, found: RecordTypes, fields: TableColumns) -> State:
-    """Returns the state of a table that has these fields, and has seen the records."""
+def _without_guessed_columns(state: State, found: RecordTypes) -> State:
+    """Clears the schema of a table that has never had a row, so that its first records decide the columns."""
+    if state.reading.has_had_rows:
+        return state
+    cleared = state.with_schema(columns=TableColumns(), original_columns=None, inference=None, time_types={})
+    return cleared.with_reading(has_had_rows=found.has_rows)
+
+
+def _widened_fields(state: State, found: RecordTypes) -> TableColumns:
+    rules = state.reading.rules
+    # The raw bytes of a bad record would have the fields that the rules remove.
+    hidden = [*hidden_columns(state, found), *(ERROR_COLUMNS if rules else ())]
+    migrated = Migration(state.schema.inference, _inference_after(state, found)).columns(state.fields)
+    return migrated.widen(columns_after_rules(found.columns.without(hidden), rules, state.fields))
+
+
+def _with_record_type(state: State, found: RecordTypes, fields: TableColumns) -> State:
+    """Stores the record type of the first rows, unless each row has its own in the column `__type`."""
+    if not found.has_rows or "__type" in fields.names:
+        return state
+    return state.with_schema(record_type=next(iter(state.schema.record_types), found.record_type))
+
+
+def adopt_fields(state: State, table: TableSchema, found: RecordTypes, fields: TableColumns) -> State:
+    """Stores these fields and the inferred types in the state, adapted to what the table's format supports."""
     known = types_by_name(fields)
-    new = types_by_name(with_rules(found.columns, state.reading.rules, fields))
+    new = types_by_name(columns_after_rules(found.columns, state.reading.rules, fields))
     time_types = {name: type for name, type in new.items() if "timestamp" in type or "duration" in type}
     time_types |= {name: type for name, type in state.schema.time_types.items() if name in known and name not in new}
     state = state.with_schema(inference=_inference_after(state, found), time_types=time_types)
     return table.adapted(state.with_fields(fields))
 
 
-def restricted(state: State, after: State, table: TableSchema, found: RecordTypes, inexact: Sequence[str]) -> State:
-    """Returns `state` with the limits that the types of `after` turn out to need; an equal state if they need none.
+def with_type_limits(
+    state: State, after: State, table: TableSchema, found: RecordTypes, inexact: Sequence[str]
+) -> State:
+    """Returns `state` with the column types that inference must not choose freely. `after` has its first choice.
 
     A JSON field gets the type of a column that another program has added for it. The `inexact` columns keep their
     types, because the new ones would round a stored number.
@@ -132,47 +145,12 @@ def restricted(state: State, after: State, table: TableSchema, found: RecordType
     return state.with_schema(declared_types=declared, fixed_columns=(*state.schema.fixed_columns, *inexact))
 
 
-def with_rules(columns: TableColumns, rules: Rules, stored: TableColumns | None = None) -> TableColumns:
-    """Returns the columns that the rules leave in a table with the `stored` fields, by default these columns."""
-    if not rules:
-        return columns
-    require("pyarrow", "lake")
-    from headwater.lake._rules.masking import masked_columns
-
-    return masked_columns(columns, rules, stored or columns)
-
-
-def without_fields(state: State, paths: Collection[tuple[str, ...]]) -> State:
-    """Returns the state of a table that has never had these fields. Its files must then be written again."""
-    if not paths:
-        return state
-    require("pyarrow", "lake")
-    from headwater.lake._rules.masking import columns_without
-
-    schema = state.schema
-    renamed = dict(zip(dict(field_names(schema.fields)), dict(field_names(schema.columns)), strict=True))
-    fields = columns_without(schema.fields, [".".join(path) for path in paths])
-    return state.with_schema(
-        columns=columns_without(schema.columns, [".".join(renamed[path]) for path in paths]),
-        original_columns=schema.original_columns and fields,
-        inference=schema.inference and schema.inference.without(list(paths)),
-        fixed_columns=tuple(name for name in schema.fixed_columns if name in fields.names),
-        declared_types={name: type for name, type in schema.declared_types.items() if name in fields.names},
-        time_types={name: type for name, type in schema.time_types.items() if name in types_by_name(fields)},
-    )
-
-
 def _inference_after(state: State, found: RecordTypes) -> Inference | None:
     """Returns the inference that the table stores, which only describes the fields that it may have."""
     inference = found.inference or state.schema.inference
     if inference is None:
         return None
-    inference = inference.without_counts()
-    if rules := state.reading.rules:
-        # Forget these fields: a hash is always text, and the keys inside a dropped object can be personal data.
-        # A dot in a rule can separate two names, or be part of one.
-        paths = [*([path] for path in rules.paths), *(path.split(".") for path in rules.paths)]
-        inference = inference.without([*paths, *rules.new_addresses(found.columns, state.fields).values()])
+    inference = inference_after_rules(inference.without_counts(), state, found.columns)
     return inference.only_of(state.reading.columns or ()) if state.reading.selects_fields else inference
 
 

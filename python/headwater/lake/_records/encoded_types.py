@@ -12,9 +12,9 @@ from typing import Any
 from headwater._display import notebook
 from headwater._headwater import Inference
 from headwater.errors import MisuseError
-from headwater.lake._messages import quoted
 from headwater.lake._records.inference import next_records
 from headwater.lake._records.plans import Plans
+from headwater.lake._records.schema_hints import KEY_TYPE_HINT, schema_field
 from headwater.lake._state.state import State
 
 # A type in the JSON of an `Inference`; see "Inferred types" in `export-format.md`.
@@ -22,7 +22,7 @@ _Type = dict[str, Any]
 
 
 def check_encoded_types(plans: Plans, state: State, ends: dict[int, int], found: Inference | None) -> None:
-    """Raises a `MisuseError` that names the `retype`. `found` has the table's types and those of the new records."""
+    """Raises a `MisuseError` if a column has encoded values, but new records have typed ones. `found` covers both."""
     if not (found and state.schema.inference and state.schema.inference.declared_parts):
         return
     stored = json.loads(state.schema.inference.to_text())
@@ -40,18 +40,18 @@ def check_encoded_types(plans: Plans, state: State, ends: dict[int, int], found:
 
 
 def _check_same_meaning(state: State, stored: dict[str, list[_Type]], new: dict[str, list[_Type]]) -> None:
-    values = _members(stored["value_fields"], new["value_fields"])
-    keys = _members(stored["key_fields"], new["key_fields"])
+    values = _retyped_fields(stored["value_fields"], new["value_fields"])
+    keys = _retyped_fields(stored["key_fields"], new["key_fields"])
     if not (values or keys):
         return
-    choices = [f'`value_schema="{_listed(values)}, ..."`'] if values else []
+    choices = [f'`value_schema="{_schema_text(values)}, ..."`'] if values else []
     if keys:
         choices.append(f'`key_schema="{_key_type(state, stored["key_fields"][0], new["key_fields"][0])}"`')
     hint = f"run one export with `retype=True` and {' and '.join(choices)}"
     if state.reading.value_schema is not None and values:
         hint += ", with your other types added"
     if keys and state.has_keys:
-        hint = "the current state keeps the type of its keys, so export to a new table"
+        hint = KEY_TYPE_HINT
     raise MisuseError(
         f"the table has Kafka Connect's encoding of `{next(iter(values), state.record.key)}`, such as a number for a "
         "date or base64 for a decimal, but new records are read with their types",
@@ -60,15 +60,15 @@ def _check_same_meaning(state: State, stored: dict[str, list[_Type]], new: dict[
     )
 
 
-def _members(stored: list[_Type], new: list[_Type]) -> dict[str, str]:
+def _retyped_fields(stored: list[_Type], new: list[_Type]) -> dict[str, str]:
     """Returns the `_common_type` of each field that needs one."""
     by_name = {each["name"]: each for each in new}
     types = {each["name"]: _common_type(each, by_name[each["name"]]) for each in stored if each["name"] in by_name}
     return {name: type for name, type in types.items() if type}
 
 
-def _listed(members: dict[str, str]) -> str:
-    return ", ".join(f"{name if name.isidentifier() else quoted(name)} {type}" for name, type in members.items())
+def _schema_text(members: dict[str, str]) -> str:
+    return ", ".join(schema_field(name, type) for name, type in members.items())
 
 
 def _key_type(state: State, stored: _Type, new: _Type) -> str | None:
@@ -76,14 +76,14 @@ def _key_type(state: State, stored: _Type, new: _Type) -> str | None:
     if not ("fields" in stored and "fields" in new):
         return _common_type(stored, new)
     types = {path[1]: type for path, type in state.fields.types().items() if path[:-1] == (state.record.key,)}
-    return f"struct<{_listed(types | _members(stored['fields'], new['fields']))}>"
+    return f"struct<{_schema_text(types | _retyped_fields(stored['fields'], new['fields']))}>"
 
 
 def _common_type(stored: _Type, new: _Type) -> str | None:
     """Returns the type that gives stored and new values one meaning; None if they have that anyway."""
     if "fields" in stored and "fields" in new:
-        members = _members(stored["fields"], new["fields"])
-        return f"struct<{_listed(members)}, ...>" if members else None
+        members = _retyped_fields(stored["fields"], new["fields"])
+        return f"struct<{_schema_text(members)}, ...>" if members else None
     if "of" in stored and "of" in new:
         inner = _common_type(stored["of"], new["of"])
         return inner and (f"array<{inner}>" if new["type"] == "list" else f"map<string, {inner}>")

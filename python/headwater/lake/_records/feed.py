@@ -4,22 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from headwater._headwater import ExportPlan, Loss
 from headwater._runtime.checkpoints import accept, warn_of_loss
 from headwater._runtime.waits import waiting
 from headwater.errors import MisuseError, OffsetError
-from headwater.lake._records import columns
 from headwater.lake._records.bad_records import Destination, bad_rows_option, naming_filter_choices
 from headwater.lake._records.column_warnings import warn_about_mixed_meanings
-from headwater.lake._records.columns import RecordTypes
+from headwater.lake._records.columns import ERROR_COLUMNS, RecordTypes, evolve_schema, with_type_limits
 from headwater.lake._records.encoded_types import check_encoded_types
 from headwater.lake._records.inference import next_records, types_of, with_new_rows, with_ordering_columns
-from headwater.lake._records.plans import Plans, ends_of, fetching, pin
+from headwater.lake._records.losses import on_data_loss, skip_losses
+from headwater.lake._records.plans import Needs, Plans, ends_of, fetching, start_offsets_of
 from headwater.lake._records.recognition import with_known_formats
 from headwater.lake._records.type_changes import with_wider_numbers
 from headwater.lake._state.reading import Reading, check_unchanged
-from headwater.lake._state.state import Flaw, Position, Schema, State
+from headwater.lake._state.state import Position, Schema, State
 from headwater.lake._stores.store import SLOW_SECONDS
 from headwater.lake._tables.stored_rows import inexact_fields
 from headwater.lake._tables.table import Table
@@ -27,9 +28,21 @@ from headwater.lake._tables.table import Table
 NEW_TABLE_HINT = "an export to a new table starts again"
 
 
+class Resumed(NamedTuple):
+    state: State
+    # The offset to read up to in each partition.
+    ends: dict[int, int]
+
+
+class NextRecords(NamedTuple):
+    records: ExportPlan
+    # The state of the table once it has these records.
+    state: State
+
+
 @dataclass(frozen=True)
 class Feed:
-    """Reads the topic of a table. It remembers nothing: call `resume`, and pass its result to `read_next`."""
+    """Reads the topic of a table. It is stateless: call `resume`, and pass its result to `read_next`."""
 
     plans: Plans
     bad_records: Destination = Destination.QUERY
@@ -46,8 +59,8 @@ class Feed:
 
     def resume(
         self, state: State, table_gap: str | None, wanted: Callable[[int], range], *, checks_compaction: bool
-    ) -> tuple[State, dict[int, int]]:
-        """Returns the state to continue from, and the offsets to read up to. Stops at a loss that is not accepted.
+    ) -> Resumed:
+        """Finds where the table continues. Raises a `DataLossError` for a loss that `on_data_loss` does not accept.
 
         Args:
             table_gap: describes commits that the table itself has lost.
@@ -55,79 +68,63 @@ class Feed:
             checks_compaction: whether compaction of unread records counts as a loss. One check per pass is enough.
         """
         state = replace(state, reading=self.reading(state))
-        needs = None
-        if checks_compaction and not _is_new(state):
+        needs: Needs | None = None
+        if checks_compaction and not state.is_new:
             needs = "state" if state.has_keys else "history"
         plan = self.plans.plan(state.reading, state.position.checkpoint, needs=needs)
-        state = self._after_losses(state, plan, table_gap, wanted)
+        state, losses = skip_losses(state, plan, table_gap, wanted)
+        self.accept(losses, state)
 
         ends = {partition: min(end, wanted(partition).stop) for partition, end in ends_of(plan).items()}
         if any(state.offsets[at] < end for at, end in ends.items()) or self.plans.given.names_formats:
             state = replace(state, reading=with_known_formats(self.plans, state, self.bad_records))
-        return replace(state, partitioning=state.partitioning.for_record(state.record)), ends
+        return Resumed(replace(state, partitioning=state.partitioning.for_record(state.record)), ends)
 
-    def _after_losses(
-        self, state: State, plan: ExportPlan, table_gap: str | None, wanted: Callable[[int], range]
-    ) -> State:
-        """Reports the losses of a plan, moves the position past them, and notes them in the state."""
-        offsets = pin(plan)
-        losses = [Loss("truncated", table_gap)] if table_gap else []
-        for loss in plan.losses:
-            match loss.deleted:
-                case (partition, first, end) if max(first, wanted(partition).start) >= min(end, wanted(partition).stop):
-                    # Stay before the deleted records, so that a later run that wants them reports the loss.
-                    offsets[partition] = first
-                case _:
-                    losses.append(loss)
-        self.accept(losses, state)
-        if any(loss.kind in ("recreated", "truncated") for loss in plan.losses):
-            state = state.after_rollback()
-        if _is_new(state):
-            state = state.beginning_at(offsets)
-        elif any(loss.kind != "compacted" for loss in losses):
-            state = state.with_flaw(Flaw.SKIPPED_RECORDS)
-        return replace(state, position=Position.of(offsets))
-
-    def read_next(self, table: Table, state: State, ends: dict[int, int]) -> tuple[ExportPlan, State]:
-        """Returns the records from the offsets of `state` up to `ends`, and the state of a table that has them."""
-        records, found, after = self._infer(table, state, ends)
+    def read_next(self, table: Table, state: State, ends: dict[int, int]) -> NextRecords:
+        """Returns the records from the offsets of `state` up to `ends`, with the columns that they need."""
+        planned, found = self._plan_commit(table, state, ends)
         # A wider type may round stored numbers, such as a large integer in a `double`. Only the files can tell.
-        wider = with_wider_numbers(state.fields, after.fields) if found.inference else []
-        stricter = columns.restricted(state, after, table.schema, found, inexact_fields(table, state, after, wider))
-        if stricter != state:
-            records, found, after = self._infer(table, stricter, ends)
-        warn_about_mixed_meanings(state, after, found)
-        return records, after
+        wider = with_wider_numbers(state.fields, planned.state.fields) if found.inference else []
+        inexact = inexact_fields(table, state, planned.state, wider)
+        limited = with_type_limits(state, planned.state, table.schema, found, inexact)
+        if limited != state:
+            planned, found = self._plan_commit(table, limited, ends)
+        warn_about_mixed_meanings(state, planned.state, found)
+        return planned
 
-    def _infer(self, table: Table, state: State, ends: dict[int, int]) -> tuple[ExportPlan, RecordTypes, State]:
+    def _plan_commit(self, table: Table, state: State, ends: dict[int, int]) -> tuple[NextRecords, RecordTypes]:
         records = self.pin_next_records(state, ends)
-        # The next run detects a truncated topic by these records. Fetch them first, to also cover this read.
-        with fetching(records):
-            last_records = records.end_offsets.last_records
-        position = replace(state.position, offsets=state.offsets | ends_of(records), last_records=last_records)
+        position = _position_after(records, state)
+        records, found = self._infer(records, state, ends)
+        after = replace(evolve_schema(state, table.schema, found), position=position)
+        return NextRecords(records, after), found
 
+    def _infer(self, records: ExportPlan, state: State, ends: dict[int, int]) -> tuple[ExportPlan, RecordTypes]:
+        """Returns the records with all columns that the table needs, and their types."""
+        has_dead_letters = self.bad_records is Destination.DEAD_LETTERS
+        advances = state.offsets | ends_of(records) != state.offsets
         inferring = waiting("the inference of the columns, which reads all new records", after=6 * SLOW_SECONDS)
         with inferring, naming_filter_choices(state):
             records = with_ordering_columns(records, state)
-            if self.bad_records is not Destination.DEAD_LETTERS:
+            if not has_dead_letters:
                 # Decode while inferring. Dead letters could not use these rows, because they need the raw records.
                 records.prepare()
             found = types_of(records, state)
-            if position.offsets != state.offsets:
+            if advances:
                 found = with_new_rows(found, records)
             check_encoded_types(self.plans, state, ends, found.inference)
-        if self.bad_records is Destination.DEAD_LETTERS:
-            found = replace(found, columns=found.columns.without(list(columns.ERROR_COLUMNS)))
-        return records, found, replace(columns.next_columns(state, table.schema, found), position=position)
+        if has_dead_letters:
+            found = replace(found, columns=found.columns.without(list(ERROR_COLUMNS)))
+        return records, found
 
     def pin_next_records(self, state: State, ends: dict[int, int]) -> ExportPlan:
         """Returns the records from the offsets of `state` up to `ends`, and reports those deleted since `resume`."""
         bad_rows = bad_rows_option(self.bad_records, state.reading, self.plans.given)
-        records = next_records(self.plans, state, ends, bad_rows, self._on_data_loss(state))
+        records = next_records(self.plans, state, ends, bad_rows, on_data_loss(self.plans, state))
         # The columns of a table without rows are only guesses, so they must not limit the types of the first records.
         stored = state.schema if state.reading.has_had_rows else Schema()
         records = records.for_table(stored.inference, stored.fields, state.fields.names, state.fixed_fields)
-        if pin(records).topic_id != state.position.topic_id:
+        if start_offsets_of(records).topic_id != state.position.topic_id:
             raise OffsetError(f"the topic `{state.topic}` was recreated while it was read", retriable=True)
         self.accept(records.losses, state)
         return records
@@ -135,17 +132,16 @@ class Feed:
     def accept(self, losses: Sequence[Loss], state: State | None = None) -> None:
         """Warns of the losses that `on_data_loss` accepts for a table with this state, or raises a `DataLossError`."""
         restart = self.restart_hint if state else None
-        accept(losses, self._on_data_loss(state), self.warn_of_loss, restart=restart, arguments={"overwrite": None})
-
-    def _on_data_loss(self, state: State | None) -> str:
-        """Returns `on_data_loss`. Like a scan, a new table without a start takes the records that still exist."""
-        given = self.plans.options.on_data_loss
-        return "deleted" if given == "fail" and state and _is_new(state) and self.plans.starts_at_earliest else given
+        accept(
+            losses, on_data_loss(self.plans, state), self.warn_of_loss, restart=restart, arguments={"overwrite": None}
+        )
 
 
-def _is_new(state: State) -> bool:
-    """Returns whether a table has had no commit yet."""
-    return not state.columns.names
+def _position_after(records: ExportPlan, state: State) -> Position:
+    # The next run detects a truncated topic by the last records. Fetch them before the others, to also cover this read.
+    with fetching(records):
+        last_records = records.end_offsets.last_records
+    return replace(state.position, offsets=state.offsets | ends_of(records), last_records=last_records)
 
 
 def check_topic(state: State, topic: str) -> None:

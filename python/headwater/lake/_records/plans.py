@@ -4,15 +4,18 @@ from __future__ import annotations
 
 from contextlib import AbstractContextManager
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final, Literal
 
 from headwater._clients.read_options import ReadOptions
-from headwater._clients.types import ClusterOrFiles, Offsets
+from headwater._clients.types import ClusterOrFiles, Offsets, Position
 from headwater._headwater import ExportPlan, Plan, SchemaCache, has_registry_url, is_backup
 from headwater._runtime.waits import waiting
 from headwater.lake._state.reading import Reading
 from headwater.lake._state.rules import Rules
 from headwater.lake._stores.store import SLOW_SECONDS
+
+# What compaction must not have removed: the last record of each key, or any record.
+Needs = Literal["state", "history"]
 
 
 class Plans:
@@ -51,13 +54,13 @@ class Plans:
     def plan(
         self,
         reading: Reading,
-        start: Any = None,
-        end: Any = None,
+        start: Position | None = None,
+        end: Position | None = None,
         *,
         on_data_loss: str = "warn",
-        needs: str | None = None,
+        needs: Needs | None = None,
     ) -> ExportPlan:
-        """Returns records as a table reads them. The options of the run add what a table does not store."""
+        """Plans a read with a table's stored options, and with this run's options for the rest, such as the login."""
         uses_registry = reading.is_decoded or reading.needs_registry
         registry = (self._schemas or self.options.schema_registry) if uses_registry else None
         run = replace(self.options, start=start, end=end, on_data_loss=on_data_loss, schema_registry=registry)
@@ -80,8 +83,8 @@ class Plans:
         return self.options.start in (None, "earliest")
 
 
-def pin(plan: Plan) -> Offsets:
-    """Pins the offsets of a plan, and returns its start."""
+def start_offsets_of(plan: Plan) -> Offsets:
+    """Returns the first offset of each partition. The first use of a plan asks the cluster, and fixes its offsets."""
     with waiting(f"the cluster to list the offsets of `{plan.topic}`", after=SLOW_SECONDS):
         return plan.start_offsets
 

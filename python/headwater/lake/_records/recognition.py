@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any
 
 from headwater._clients.read_options import CHANGES
-from headwater._clients.types import Offsets
+from headwater._clients.types import Offsets, Position
 from headwater.errors import MisuseError
 from headwater.lake._messages import log, warn
 from headwater.lake._records.bad_records import Destination
@@ -16,7 +15,9 @@ from headwater.lake._state.reading import Pending, Reading, Stage
 from headwater.lake._state.state import State
 
 
-def recognized(plans: Plans, state: State, bad_records: Destination, start: Any, end: Any = None) -> Reading:
+def recognized(
+    plans: Plans, state: State, bad_records: Destination, start: Position | None, end: Position | None = None
+) -> Reading:
     """Returns the reading of `state` with the formats of these records. Its stage is `EMPTY` if they show none."""
     named = state.reading.with_formats_of(plans.given)
     asked = replace(named, value_format=named.value_format or "auto", columns=None)

@@ -4,12 +4,8 @@ from __future__ import annotations
 
 from headwater._headwater import TableColumns
 
-_TEXT_TYPES = ("string", "variant")
-_NEITHER_NUMBER_NOR_TIME = (*_TEXT_TYPES, "boolean", "binary", "struct", "array", "map")
-
-
-def types_by_name(columns: TableColumns) -> dict[str, str]:
-    return {".".join(path): type for path, type in columns.types().items()}
+_TEXT_OR_JSON = ("string", "variant")
+_NEITHER_NUMBER_NOR_TIME = (*_TEXT_OR_JSON, "boolean", "binary", "struct", "array", "map")
 
 
 def changed_types(old: TableColumns, new: TableColumns) -> list[tuple[tuple[str, ...], str, str]]:
@@ -33,7 +29,7 @@ def becoming_text(old: TableColumns, new: TableColumns) -> list[str]:
         """Follows an old path through the new types, in which a struct may have become text or a map."""
         found: tuple[str, ...] = ()
         for at, name in enumerate(path):
-            if after.get(found) in _TEXT_TYPES:
+            if after.get(found) in _TEXT_OR_JSON:
                 break
             is_key = after.get(found) == "map" and before[path[:at]] == "struct"
             found += ("entries", "value") if is_key else (name,)
@@ -44,4 +40,4 @@ def becoming_text(old: TableColumns, new: TableColumns) -> list[str]:
         return next(".".join(path[:end]) for end in range(1, len(path) + 1) if before[path[:end]] != "struct")
 
     numbers_and_times = [path for path, type in before.items() if type not in _NEITHER_NUMBER_NOR_TIME]
-    return sorted({outermost(path) for path in numbers_and_times if new_type(path) in _TEXT_TYPES})
+    return sorted({outermost(path) for path in numbers_and_times if new_type(path) in _TEXT_OR_JSON})

@@ -7,6 +7,6 @@
     copies     each remaining field: does it repeat a removed one?           stops the commit
     masking    drops and hashes, with `hashes.py`                            the rows of the table
 
-A query with `lake=` stores nothing, and only needs `masking`. The last three steps and `fields.py`, which flattens rows
-for them, need pyarrow. Import them only for a table with rules.
+A query with `lake=` stores nothing, and only needs `masking`. `schema.py` applies the rules to the stored columns.
+The last three steps and `fields.py`, which flattens rows for them, need pyarrow. Import them only if there are rules.
 """

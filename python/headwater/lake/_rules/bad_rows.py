@@ -62,7 +62,7 @@ def _problems(batch: pa.RecordBatch, state: State) -> Iterator[tuple[pa.Array, s
             yield rows.filter(hashed[path].is_unhashable(values)), hashed[path].problem
         elif path in addresses:
             yield rows.filter(values.is_valid()), _private_key(".".join(addresses[path][:-1]))
-        elif not rules.mention(path):
+        elif not rules.applies_to(path):
             yield _rows_with_key(field, private), _private_key(path)
 
 
@@ -77,6 +77,7 @@ def _rows_with_key(field: Field, key_pattern: str) -> pa.Array:
         field, _ = field.entries()
         pattern = f"^{key_pattern}$"
     else:
+        # Matches `"email":`, `'email':`, and `\"email\":` in JSON that is nested in a string.
         pattern = rf"""["']{key_pattern}\\*["']\s*:"""
     texts = field.texts
     return field.rows.filter(pc.match_substring_regex(texts, pattern)) if texts else field.rows[:0]

@@ -48,7 +48,7 @@ def _check_applicable(state: State) -> None:
         ACTION,
         *([DECODED.key] if state.has_keys else []),
     ]
-    if needed := [name for name in identity if state.reading.rules.reach_into(name)]:
+    if needed := [name for name in identity if state.reading.rules.removes_part_of(name)]:
         raise rule_error(f"`drop` and `hash` do not apply to `{needed[0]}`", None)
 
 
@@ -69,7 +69,7 @@ def _check_filter(state: State) -> None:
         path = ".".join(filtered_field(names))
         # A filter names the fields of a change event with their envelope, so `after.email` is the column `email`.
         is_similar = any(map(similar.fullmatch, names)) and not rules.keeps(path)
-        is_private = not path or is_similar or rules.removes(path) or rules.reach_into(path)
+        is_private = not path or is_similar or rules.removes(path) or rules.removes_part_of(path)
         if is_private and operand not in ("null", "true", "false"):
             raise rule_error(
                 f"the table would store its `filter`, which has a value of `{'.'.join(names)}`",
@@ -85,7 +85,7 @@ def _check_key_and_headers(state: State) -> None:
     if state.has_keys:
         hints[DECODED.key] = "the current state needs it as it is, so add it to `keep`, or export the records instead"
     for name, hint in hints.items():
-        if name in unnamed and not rules.mention(name):
+        if name in unnamed and not rules.applies_to(name):
             raise rule_error(f"`{name}` may repeat a dropped or hashed field", hint)
 
 
@@ -94,7 +94,7 @@ def _check_similar_names(state: State) -> None:
     similar = re.compile(similar_names(rules))
     for parts, _ in field_names(state.fields):
         path = ".".join(parts)
-        if similar.fullmatch(parts[-1]) and not rules.mention(path):
+        if similar.fullmatch(parts[-1]) and not rules.applies_to(path):
             raise rule_error(f"the records also have `{path}`, whose name is that of a dropped or hashed field")
 
 

@@ -24,7 +24,7 @@ from headwater.lake._state.state import State
 _DISTINCTIVE = re.compile(rb"(?!\d{4}-\d\d-\d\d)(?=.*[\d @]).{7}", re.DOTALL)
 # Round numbers, such as 1250000, have fewer different characters.
 _CHARACTERS_MIN = 5
-# So many different values, such as short ids, are not repeated by chance, unless many others are not repeated.
+# A field of short values, such as ids, is a copy if this many distinct ones are repeated, and over two thirds of all.
 _VALUES_MIN = 10
 
 
@@ -34,13 +34,13 @@ def check_no_copies(rows: TableRows, state: State) -> None:
     fields = list(walk(pa.record_batch(rows)))
     # An offset can equal an id, and `checks.py` asks about the key and the headers.
     stored = field_paths(state.fields) - {*DECODED}
-    unruled = [field for field in fields if field.path in stored and not rules.mention(field.path)]
-    # An address is recognizable by itself, so it is also found if it has moved, or is a part of a text.
-    if any("mail" in rule.casefold() for rule in rules.paths):
-        for field in filter(_has_address, unruled):
-            raise rule_error(f"the records also have email addresses in `{field.path}`")
+    unruled = [field for field in fields if field.path in stored and not rules.applies_to(field.path)]
+    # An email address needs no comparison, so it is also found in another record, or inside a text.
+    has_mail_rule = any("mail" in rule.casefold() for rule in rules.paths)
+    if has_mail_rule and (with_address := next(filter(_has_address, unruled), None)):
+        raise rule_error(f"the records also have email addresses in `{with_address.path}`")
     removed = [field for field in fields if rules.removes(field.path)]
-    for path in _copies(_comparable(removed), _comparable(unruled)):
+    if (path := next(_copies(_comparable(removed), _comparable(unruled)), None)) is not None:
         raise rule_error(f"`{path}` repeats a dropped or hashed field of its record")
 
 
@@ -71,7 +71,7 @@ def _copies(removed: list[Field], others: list[Field]) -> Iterator[str]:
     private = pa.chunked_array([field.values for field in removed]).unique()
 
     def pairs(fields: list[Field]) -> pa.ChunkedArray:
-        """Numbers each pair of a row and a private value. Other values become null."""
+        """Encodes row and value as one integer: with 10 private values, row 3 with the value at index 7 is 37."""
         rows = pa.chunked_array([field.rows for field in fields])
         codes = pc.index_in(pa.chunked_array([field.values for field in fields]), private)
         return pc.add(pc.multiply(rows, len(private)), codes)

@@ -24,7 +24,7 @@ def masked(rows: TableRows, rules: Rules, stored: TableColumns) -> TableRows:
     # A later entry replaces an earlier one.
     changes: dict[str, _Change] = {}
     for path in field_paths(found, of_types=_OPAQUE_TYPES):
-        if rules.reach_into(path):
+        if rules.removes_part_of(path):
             changes[path] = partial(_if_empty, path=path)
     for path, field in hashed_fields(found, rules, stored).items():
         changes[path] = partial(field.hashed, rules=rules)

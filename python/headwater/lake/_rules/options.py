@@ -13,6 +13,7 @@ from headwater.errors import MisuseError
 from headwater.lake._state.rules import Rules, filtered_field, fingerprint_of, given_secret
 
 _Option = Literal["drop", "hash", "keep", "filter"]
+# `FIELD`, or `TOPIC:FIELD` with a name or a pattern, such as `orders.*:user.email`.
 _SCOPED = re.compile(r"(?:([A-Za-z0-9._*-]+):)?\s*(.*?)\s*", re.DOTALL)
 # Paths in the syntax of other tools, such as `$.a`, `a[*].b` or `a,b`. An optional rule with one would never apply.
 _FOREIGN_PATH = re.compile(r"[,*\[]|^(\$|__value)?\.|\.(\d+)?(\.|$)")

@@ -50,13 +50,13 @@ class Rules:
         """Returns whether this field is dropped or hashed."""
         return any(covers(rule, path) for rule in self.paths)
 
-    def reach_into(self, path: str) -> bool:
+    def removes_part_of(self, path: str) -> bool:
         """Returns whether this field, or one inside it, is dropped or hashed."""
         return any(covers(path, rule) for rule in self.paths)
 
-    def mention(self, path: str) -> bool:
+    def applies_to(self, path: str) -> bool:
         """Returns whether a rule applies to this field, or removes one inside it."""
-        return self.removes(path) or self.keeps(path) or self.reach_into(path)
+        return self.removes(path) or self.keeps(path) or self.removes_part_of(path)
 
     def new_addresses(self, found: TableColumns, stored: TableColumns) -> dict[str, tuple[str, ...]]:
         """Returns the `address_fields` that get no column."""

@@ -34,6 +34,10 @@ def only(columns: TableColumns, names: Collection[str]) -> TableColumns:
     return columns.without(list({*columns.names} - {*names}))
 
 
+def types_by_name(columns: TableColumns) -> dict[str, str]:
+    return {".".join(path): type for path, type in columns.types().items()}
+
+
 @dataclass(frozen=True)
 class Position:
     """Where a table ends in its topic. `Offsets` describes the fields."""
@@ -233,8 +237,13 @@ class State:
         return self.reading.record
 
     @property
+    def is_new(self) -> bool:
+        """Whether the table has had no commit yet."""
+        return not self.columns.names
+
+    @property
     def has_keys(self) -> bool:
-        """Whether records are changes of the rows with their keys. A record without a key is then bad."""
+        """Whether the table keeps only the last row of each key. A record without a key is then bad."""
         return self.current is not None
 
     @property

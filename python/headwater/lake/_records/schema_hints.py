@@ -1,0 +1,44 @@
+"""Writes the value schemas that hints suggest."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from headwater.lake._messages import quoted
+from headwater.lake._state.state import State
+
+KEY_TYPE_HINT = "the current state keeps the type of its keys, so export to a new table"
+
+
+def schema_field(name: str, type: str) -> str:
+    return f"{name if name.isidentifier() else quoted(name)} {type}"
+
+
+def type_change_hint(misfits: Sequence[str], state: State) -> str:
+    schema = "the new type in `value_schema`"
+    if any(name.startswith(state.record.key) for name in misfits):
+        if state.has_keys:
+            return KEY_TYPE_HINT
+        schema = "the new type in `key_schema`"
+    elif misfits and state.reading.value_schema is None and (fields := _as_text(misfits, state.fields.types())):
+        schema = f'`value_schema="{fields}"`'
+    return f"one export with `retype=True` and {schema} changes the type of the column"
+
+
+def _as_text(paths: Sequence[str], types: Mapping[tuple[str, ...], str], parent: tuple[str, ...] = ()) -> str | None:
+    """Returns a partial schema in which the fields with these paths are text; None if one is inside a list or a map."""
+    inner: dict[str, list[str]] = {}
+    for path in paths:
+        # The name of a field can itself have a dot.
+        name, _, rest = (path, "", "") if (*parent, path) in types else path.partition(".")
+        inner.setdefault(name, []).append(rest)
+    fields = []
+    for name, rests in inner.items():
+        kind = "string"
+        if all(rests):
+            members = types.get((*parent, name)) == "struct" and _as_text(rests, types, (*parent, name))
+            if not members:
+                return None
+            kind = f"struct<{members}>"
+        fields.append(schema_field(name, kind))
+    return ", ".join([*fields, "..."])
