@@ -155,7 +155,7 @@ def _without_earlier_garbage(request: pytest.FixtureRequest) -> None:
 def _like_macos() -> None:
     """Unlike that of a Mac, the file system of `like-macos` cannot exchange paths, and exports would warn about it."""
     if os.environ.get("HEADWATER_WITHOUT_LINUX"):
-        pytest.MonkeyPatch().setattr("headwater.lake._formats.parquet.publishing.CAN_EXCHANGE_PATHS", False)
+        pytest.MonkeyPatch().setattr("headwater.lake._stores.local.CAN_EXCHANGE_PATHS", False)
 
 
 @pytest.fixture(scope="session")

@@ -168,7 +168,7 @@ def test_a_file_that_is_saved_during_a_merge(directory: Lake, monkeypatch: pytes
     (folder,) = Path(directory.to).glob("*=*")
     for name in ("notes.txt", ".DS_Store"):
         (folder / name).write_text("first version")
-    monkeypatch.setattr("headwater.lake._formats.parquet.publishing.exchange_paths", save_and_exchange)
+    monkeypatch.setattr("headwater.lake._stores.local.exchange_paths", save_and_exchange)
     assert lake.merge(directory.to) == 2
     others = {name: content for name, content in content_of(folder).items() if not name.startswith("part-")}
     assert others == {"new.txt": b"new", "notes.txt": b"second version", ".DS_Store": b"first version"}

@@ -12,7 +12,7 @@ from deltalake import DeltaTable, QueryBuilder
 from headwater import lake
 from headwater.errors import StorageError
 from headwater.lake._formats.delta import log as delta_log
-from headwater.lake._formats.delta.actions import needed_protocol
+from headwater.lake._formats.delta.protocol import needed_protocol
 from headwater.lake._stores.local import LocalStore
 from support.delta_protocol import check_log, entries
 from support.lakes import AWKWARD_TEXTS, DAY_MS, today

@@ -146,7 +146,7 @@ def test_readers_miss_no_row_without_an_atomic_exchange(
     directory.export(**options)
     send()
     seen = []
-    monkeypatch.setattr("headwater.lake._formats.parquet.publishing.CAN_EXCHANGE_PATHS", False)
+    monkeypatch.setattr("headwater.lake._stores.local.CAN_EXCHANGE_PATHS", False)
     monkeypatch.setattr("headwater.lake._stores.disk.sync_path", lambda _: seen.append(visible_rows(directory, "n")))
     directory.export(**options)
     counts = [len(rows) for rows in seen if rows is not None]
@@ -208,7 +208,7 @@ def test_a_power_failure_leaves_the_old_or_the_new_table(directory: Lake, tmp_pa
     old = None if case == "create" else directory.export(end=1).records
     with ExitStack() as descriptors, pytest.MonkeyPatch.context() as patch:
         if "without" in case:
-            patch.setattr("headwater.lake._formats.parquet.publishing.CAN_EXCHANGE_PATHS", False)
+            patch.setattr("headwater.lake._stores.local.CAN_EXCHANGE_PATHS", False)
         disk = Disk(tmp_path, descriptors)
         disk.watch(patch)
         directory.export(overwrite=True, partition_by="__timestamp" if "days" in case else None)

@@ -17,7 +17,7 @@ import pyarrow as pa
 import pytest
 from headwater import connect, lake
 from headwater.errors import CorruptRecordError, MisuseError
-from headwater.lake._formats.detection import store_at
+from headwater.lake._stores.urls import store_at
 from support.lakes import Lake
 from support.server import headwater as command
 

@@ -16,8 +16,9 @@ from deltalake import DeltaTable
 from headwater import lake
 from headwater.errors import DataLossError, DataLossWarning, MisuseError
 from headwater.lake._commits.retention import prune
-from headwater.lake._formats.detection import open_table, store_at
+from headwater.lake._formats.detection import open_table
 from headwater.lake._stores.local import LocalStore
+from headwater.lake._stores.urls import store_at
 from headwater.lake._tables.files import Storage
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import MARCH_1_MS, Lake

@@ -22,8 +22,8 @@ import pytest
 from headwater._headwater import prepare_secrets
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import ConflictError
-from headwater.lake._formats.detection import store_at
 from headwater.lake._stores.store import Store
+from headwater.lake._stores.urls import store_at
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import FORMATS, Lake
 

@@ -10,7 +10,7 @@ import headwater
 import pytest
 from headwater import copies
 from headwater.errors import StorageError
-from headwater.lake._formats.detection import store_at
+from headwater.lake._stores.urls import store_at
 from support.lakes import FORMATS
 from support.stores import HttpServer, rejection
 

@@ -24,7 +24,7 @@ from cryptography.hazmat.primitives.asymmetric import padding, rsa
 from headwater import copies, lake
 from headwater.connect import LakeSink
 from headwater.errors import HeadwaterError, MisuseError, StorageError
-from headwater.lake._formats.detection import store_at
+from headwater.lake._stores.urls import store_at
 from pyiceberg.catalog.sql import SqlCatalog
 from support import server
 from support.lakes import FORMATS, Lake

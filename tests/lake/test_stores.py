@@ -22,9 +22,10 @@ import polars as pl
 import pytest
 from headwater import copies, lake
 from headwater.lake._errors import ConflictError
-from headwater.lake._formats.detection import open_table, store_at
+from headwater.lake._formats.detection import open_table
 from headwater.lake._stores import disk, local
 from headwater.lake._stores.bucket import BucketStore
+from headwater.lake._stores.urls import store_at
 from support import TESTS
 from support.lakes import FORMATS, Lake
 from support.stores import KINDS, isolate
@@ -85,7 +86,7 @@ def test_files(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
     assert (store.names(""), store.paths(), store.read("file")) == ([], set(), None)
     store.claim("delta")
     store.write_if("file", b"one", None)
-    with store.locked(""):
+    with store.locked(recovering=""):
         store.write_if("file", b"two", b"one")
         for outdated in (None, b"one"):
             with pytest.raises(ConflictError):

@@ -3,26 +3,19 @@
 from __future__ import annotations
 
 import os
-import re
-from pathlib import Path
 from typing import Any, get_args
-from urllib.parse import unquote
 
-from headwater._headwater import is_bucket_url
 from headwater._process.extras import require
 from headwater._process.platforms import is_litter
 from headwater.errors import MisuseError
 from headwater.lake._formats.parquet.table import ParquetDirectory
 from headwater.lake._state.state import State
-from headwater.lake._stores.bucket import BucketStore
 from headwater.lake._stores.disk import make_directory
-from headwater.lake._stores.local import LocalStore
 from headwater.lake._stores.store import OWN_FOLDER, StorageOptions, Store
+from headwater.lake._stores.urls import store_at
 from headwater.lake._tables.table import Format, Table
 
 Location = str | os.PathLike[str]
-# Hadoop's URLs have a single slash, and so does any URL after `Path` has normalized it.
-SCHEME = re.compile(r".*?://|[^/]+:(/|$)|s3:")
 
 
 def open_existing(location: Location, catalog: Any, storage_options: StorageOptions = None) -> tuple[Table, State]:
@@ -46,9 +39,10 @@ def open_table(
         table = _in_store(store_at(name, storage_options), format, storage_options)
     else:
         _require_iceberg()
-        from headwater.lake._formats.iceberg.in_catalog import IcebergInCatalog
+        from headwater.lake._formats.iceberg.in_catalog import CatalogBackend
+        from headwater.lake._formats.iceberg.table import IcebergTable
 
-        table = IcebergInCatalog(name, catalog, storage_options)
+        table = IcebergTable(CatalogBackend(name, catalog, storage_options))
     table.refresh()
     return table
 
@@ -56,7 +50,7 @@ def open_table(
 def open_lake(
     location: Location, format: Format | None, catalog: Any, storage_options: StorageOptions
 ) -> tuple[str, Any]:
-    """Checks a folder or a namespace for many tables. Returns its absolute location, and their catalog."""
+    """Creates the folder for many tables, or checks their namespace. Returns its absolute location and the catalog."""
     name = os.fspath(location)
     _check_format(format)
     if catalog is None:
@@ -66,7 +60,7 @@ def open_lake(
                 f"`{store.location}` is a table, but many topics need a folder for their tables",
                 hint="choose its parent, or a new directory",
             )
-        if isinstance(store, LocalStore):
+        if store.root:
             # Create the folder now. A table that created it would remove it after a failure, while another needs it.
             make_directory(store.root)
         return store.location, None
@@ -89,29 +83,6 @@ def _check_format(format: Format | None) -> None:
     if format not in (None, *get_args(Format)):
         *first, last = (f"`{each}`" for each in get_args(Format))
         raise MisuseError(f"`format` expects {', '.join(first)} or {last}, got {format!r}", arguments={"format": None})
-
-
-def store_at(location: str, storage_options: StorageOptions = None) -> Store:
-    if is_bucket_url(location):
-        return BucketStore(location, storage_options)
-    path = re.sub(r"^file:(//|(?=/))(.*)", lambda url: unquote(url[2]), location)
-    if Path(path[1:]).drive:
-        # As in `file:///C:/data`.
-        path = path.removeprefix("/")
-    scheme = None if Path(path).drive else SCHEME.match(path)
-    if scheme or not path:
-        # The rest of a URL may contain credentials.
-        shown = f"{scheme[0]}…" if scheme else location
-        raise MisuseError(
-            f"expected a local directory or a URL with s3://, gs://, az:// or abfss://, got `{shown}`",
-            hint="pass a URL as text, and other storage as the path where it is mounted",
-        )
-    root = Path(os.path.expanduser(path)).resolve()  # noqa: PTH111 (`Path` rejects `~name`)
-    # Windows drops a final dot or space from a name, but `resolve` only does so if the folder exists.
-    store = LocalStore(Path(os.path.abspath(root)))  # noqa: PTH100
-    if store.root.is_file():
-        raise MisuseError(f"`{location}` is a file", hint="choose a new or empty directory for the table")
-    return store
 
 
 def has_table(store: Store) -> bool:
@@ -139,9 +110,10 @@ def _in_store(store: Store, format: Format | None, storage_options: StorageOptio
             return DeltaTable(store)
         case "iceberg":
             _require_iceberg()
-            from headwater.lake._formats.iceberg.in_directory import IcebergDirectory
+            from headwater.lake._formats.iceberg.in_directory import DirectoryBackend
+            from headwater.lake._formats.iceberg.table import IcebergTable
 
-            return IcebergDirectory(store, storage_options)
+            return IcebergTable(DirectoryBackend(store, storage_options))
         case _:
             return ParquetDirectory(store)
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from headwater.errors import MisuseError
 from headwater.lake._formats.shared import STATE_PROPERTY
-from headwater.lake._tables.files import Obstacle
+from headwater.lake._tables.files import Restriction
 
-HAS_DELETES = Obstacle("another program has marked some of its rows as deleted", prevents_reading=True)
+HAS_DELETES = Restriction("another program has marked some of its rows as deleted", prevents_reading=True)
 
 
 def unsupported_error(table_name: str, reason: str) -> MisuseError:

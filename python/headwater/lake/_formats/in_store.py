@@ -1,4 +1,4 @@
-"""What the tables with their own directory or prefix have in common. That excludes only those in a catalog."""
+"""The error file and the data files of a table in a `Store`, which is any table outside a catalog."""
 
 from __future__ import annotations
 
@@ -10,31 +10,25 @@ from headwater.lake._state.failure import Failure
 from headwater.lake._stores.file_names import is_own_data_path
 from headwater.lake._stores.store import ERROR_FILE, Store
 from headwater.lake._tables.files import DataFile, Storage
-from headwater.lake._tables.table import Table
 
 
-class TableInStore(Table):
-    def __init__(self, store: Store) -> None:
-        self.store = store
-        self.name = store.location
-        self.scratch = store.scratch
+def read_failure(store: Store) -> Failure | None:
+    content = store.read(ERROR_FILE)
+    return Failure.from_text(content.decode()) if content else None
 
-    def failure(self) -> Failure | None:
-        content = self.store.read(ERROR_FILE)
-        return Failure.from_text(content.decode()) if content else None
 
-    def set_failure(self, failure: Failure | None) -> None:
-        if failure:
-            self.store.write(ERROR_FILE, failure.to_text().encode())
-        else:
-            self.store.delete(ERROR_FILE)
+def write_failure(store: Store, failure: Failure | None) -> None:
+    if failure:
+        store.write(ERROR_FILE, failure.to_text().encode())
+    else:
+        store.delete(ERROR_FILE)
 
 
 class StoreStorage(Storage):
-    """Its paths are those of the store.
+    """The data files in a store.
 
     Args:
-        table_id: what the names of our files are derived from; None if no unlisted file may be deleted.
+        table_id: the id that `new_data_path` was given; None if no unlisted file may be deleted.
         in_store: turns the path that the table lists into that of the store.
     """
 
@@ -57,6 +51,6 @@ class StoreStorage(Storage):
     def delete(self, paths: Iterable[str], *, keeping: Iterable[DataFile] = ()) -> None:
         self._store.delete_all({*paths} - {self._in_store(file.path) for file in keeping})
 
-    def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
+    def possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
         paths = self._store.paths()
         return [file for file in files if self._in_store(file.path) not in paths]

@@ -9,10 +9,11 @@ from typing import Any
 
 from headwater._process.extras import require
 from headwater.errors import MisuseError
-from headwater.lake._formats.detection import Location, has_table, open_existing, open_table, store_at
+from headwater.lake._formats.detection import Location, has_table, open_existing, open_table
 from headwater.lake._formats.locations import table_of_topic, topic_of_table
 from headwater.lake._messages import warn
 from headwater.lake._stores.store import StorageOptions
+from headwater.lake._stores.urls import store_at
 
 
 def warn_of_missing_table(topic: str) -> None:

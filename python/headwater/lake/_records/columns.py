@@ -17,7 +17,7 @@ from headwater.errors import MisuseError
 from headwater.lake._records.type_changes import changed_types
 from headwater.lake._rules.schema import columns_after_rules, inference_after_rules, without_dropped_fields
 from headwater.lake._state.state import State, types_by_name
-from headwater.lake._tables.schema import TableSchema
+from headwater.lake._tables.table import TableSchema
 
 ERROR_COLUMNS = VALUE_ERRORS + KEY_ERRORS
 

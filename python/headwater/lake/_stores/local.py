@@ -16,14 +16,17 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
+from posixpath import basename
+from stat import S_ISREG
 from typing import IO
 
-from headwater._headwater import volume_kind
+from headwater._headwater import exchange_paths, volume_kind
 from headwater._process import platforms
+from headwater._process.platforms import CAN_EXCHANGE_PATHS
 from headwater.lake._errors import ConflictError
-from headwater.lake._messages import warn
-from headwater.lake._stores.disk import locked_directory, make_directories, sync, try_rename, when_closed
-from headwater.lake._stores.scratch import scratch_file
+from headwater.lake._messages import log, warn
+from headwater.lake._stores.disk import locked_directory, make_directories, rename, sync, try_rename, when_closed
+from headwater.lake._stores.scratch import scratch_directory, scratch_file
 from headwater.lake._stores.store import OWN_FOLDER, Store
 
 # Holds the checksum, the path and the content of a write. It is valid if the checksum matches and the path exists.
@@ -37,7 +40,7 @@ class LocalStore(Store):
     """`is_private` says that no other writer knows the directory."""
 
     def __init__(self, root: Path, *, is_private: bool = False) -> None:
-        self.root = root
+        self.root: Path = root
         self._is_private = is_private
         self.location = root.as_posix()
         self.scratch: Path = root / OWN_FOLDER
@@ -73,7 +76,6 @@ class LocalStore(Store):
         )
 
     def unfinished_write(self) -> tuple[str, bytes] | None:
-        """Returns the path and the content of a file that may be only partly written."""
         with suppress(FileNotFoundError, NotADirectoryError), platforms.open_shared(self._redo) as file:
             checksum, _, rest = file.read().partition(b"\n")
             path, _, content = rest.partition(b"\n")
@@ -86,7 +88,7 @@ class LocalStore(Store):
 
     def recover(self, folder: str) -> None:
         if self._redo.exists():
-            with self.locked(OWN_FOLDER):
+            with self.locked():
                 if unfinished := self.unfinished_write():
                     _write_in_place(self.root / unfinished[0], unfinished[1])
                 self.delete(REDO)
@@ -100,9 +102,6 @@ class LocalStore(Store):
             return io.BytesIO(unfinished[1])
         file = self.root / path
         return when_closed(lambda: platforms.open_shared(file), file)
-
-    def local_path(self, path: str) -> Path:
-        return self.root / path
 
     def names(self, folder: str, prefix: str = "") -> list[str]:
         with suppress(FileNotFoundError), os.scandir(self.root / folder) as entries:
@@ -135,7 +134,7 @@ class LocalStore(Store):
             if try_rename(temporary, target):
                 sync(target.parent)
                 return
-        with self.locked(OWN_FOLDER):
+        with self.locked():
             entry = f"{path}\n".encode() + content
             _write_in_place(self._redo, _checksum(entry) + b"\n" + entry)
             _write_in_place(target, content)
@@ -147,7 +146,7 @@ class LocalStore(Store):
         target = self.root / path
         self._make_folders([target.parent])
         if expected is not None or not self.has_links:
-            with self.locked(OWN_FOLDER):
+            with self.locked():
                 if self.read(path) != expected:
                     raise ConflictError
                 self.write(path, content)
@@ -180,6 +179,38 @@ class LocalStore(Store):
             with suppress(FileNotFoundError):
                 sync(folder)
 
+    def try_exchange(self, folder: str, added: Mapping[str, str], deleted: Collection[str]) -> bool:
+        try:
+            return CAN_EXCHANGE_PATHS and self.has_links and self._exchange(folder, added, deleted)
+        except OSError as error:
+            log.info("replacing the files of `%s` one by one: %s", self.location, error)
+            return False
+
+    def _exchange(self, folder: str, added: Mapping[str, str], deleted: Collection[str]) -> bool:
+        """Builds the next content of a folder from hard links, and exchanges the two. Only handles plain files."""
+        live = self.root / folder
+        entries = {f"{folder}/{name}": (live / name).lstat() for name in self.names(folder)}
+        if not live.is_dir() or live.is_symlink() or not all(S_ISREG(entry.st_mode) for entry in entries.values()):
+            return False
+        # Build it beside the table. Inside, readers of `**/*.parquet` would find the files twice.
+        with scratch_directory(self.root.parent) as scratch:
+            copy = scratch.new_path()
+            copy.mkdir()
+            shutil.copymode(live, copy)
+            sources = {path: path for path in entries if path not in deleted} | dict(added)
+            for path, source in sources.items():
+                os.link(self.root / source, copy / basename(path))
+            sync(copy)
+            exchange_paths(copy, live)
+            # Another program may have saved a file in the meantime.
+            for file in list(copy.iterdir()):
+                known = entries.get(f"{folder}/{file.name}")
+                if known is None or not os.path.samestat(known, file.lstat()):
+                    rename(file, live / file.name)
+                    sync(live)
+            sync(live.parent)
+        return True
+
     def delete(self, path: str) -> None:
         with suppress(FileNotFoundError):
             when_closed((self.root / path).unlink, self.root / path)
@@ -196,15 +227,15 @@ class LocalStore(Store):
                 path.rmdir()
 
     @contextmanager
-    def locked(self, folder: str) -> Iterator[None]:
+    def locked(self, *, recovering: str = OWN_FOLDER) -> Iterator[None]:
         if self._holds_lock:
             yield
             return
         with locked_directory(self.scratch):
             self._holds_lock = True
             try:
-                self.recover(folder)
-                if folder != OWN_FOLDER:
+                self.recover(recovering)
+                if recovering != OWN_FOLDER:
                     sync(self.scratch)
                 yield
             finally:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
 from posixpath import dirname
@@ -29,6 +29,8 @@ class Store(ABC):
     """Paths are relative to `location`, with slashes."""
 
     location: str
+    # The directory on this machine, and the one in it for unfinished files; None in a bucket.
+    root: Path | None = None
     scratch: Path | None = None
     _is_claimed = False
 
@@ -38,6 +40,10 @@ class Store(ABC):
 
     def local_path(self, path: str) -> Path | None:
         """Returns where a file is on this machine; None in a bucket."""
+        return self.root / path if self.root else None
+
+    def unfinished_write(self) -> tuple[str, bytes] | None:
+        """Returns the path and the content of a file that may be only partly written."""
         return None
 
     @abstractmethod
@@ -64,6 +70,10 @@ class Store(ABC):
     def move(self, sources: Mapping[str, str]) -> None:
         """Gives files these paths, in any order. Skips a source that is gone."""
 
+    def try_exchange(self, folder: str, added: Mapping[str, str], deleted: Collection[str]) -> bool:
+        """Adds and deletes files of a folder in one atomic step, or returns False. `added` is like in `move`."""
+        return False
+
     @abstractmethod
     def delete(self, path: str) -> None:
         """Deletes a file, unless it is gone."""
@@ -72,8 +82,8 @@ class Store(ABC):
         """Deletes a folder and its outer levels, unless they have files or are gone. A bucket has no empty folders."""
         return
 
-    def locked(self, folder: str) -> AbstractContextManager[object]:
-        """Excludes other writers if the store has locks, and first runs `recover` for a folder."""
+    def locked(self, *, recovering: str = OWN_FOLDER) -> AbstractContextManager[object]:
+        """Locks the whole store against other writers, if it has locks, and then runs `recover(recovering)`."""
         return nullcontext()
 
     def recover(self, folder: str) -> None:

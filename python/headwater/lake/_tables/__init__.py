@@ -1,7 +1,6 @@
 """What the rest of `lake` knows about a table, whatever its format.
 
 table         the interface that each format implements
-schema        what a version of a table says about its columns
 files         its data files, and their storage
 commit        collects the files of one commit, and commits them
 file_writer   divides rows into those files

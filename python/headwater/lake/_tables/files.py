@@ -24,8 +24,8 @@ class Place(NamedTuple):
     partition: tuple[Any, ...] = ()
 
 
-class Obstacle(NamedTuple):
-    """Why a file that another program has written or changed must not be replaced."""
+class Restriction(NamedTuple):
+    """Why the export must not replace a file that another program has written or changed, or cannot read it."""
 
     reason: str
     prevents_reading: bool = False
@@ -41,7 +41,7 @@ class DataFile:
     size: int
     # The position of its first row among the rows of its folder; 0 in a table without `order_id`.
     first_row: int = field(default=0, compare=False)
-    obstacle: Obstacle | None = field(default=None, compare=False)
+    restriction: Restriction | None = field(default=None, compare=False)
 
     @property
     def folder(self) -> Folder:
@@ -85,25 +85,25 @@ class Storage(ABC):
     def local_path(self, file: DataFile) -> Path | None:
         """Returns the file that `open` would open; None if it is not on this machine."""
 
-    @abstractmethod
     def own_paths(self) -> set[str]:
         """Returns the data files that exporters have added, also those that no version lists.
 
         Empty if the table leaves no files behind, or if another program decides when they may be deleted.
         """
+        return set()
 
     @abstractmethod
     def delete(self, paths: Iterable[str], *, keeping: Iterable[DataFile] = ()) -> None:
         """Deletes the files at these paths, except for those of `keeping`."""
 
     @abstractmethod
-    def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
+    def possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
         """Returns the files that may be missing, with few requests."""
 
     def missing(self, files: Sequence[DataFile]) -> list[DataFile]:
         """Returns the files that do not exist. A listing alone could overlook one that a writer is moving."""
         missing = []
-        for file in self._possibly_missing(files):
+        for file in self.possibly_missing(files):
             try:
                 self.open(file).close()
             except FileNotFoundError:

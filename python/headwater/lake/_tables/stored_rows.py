@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 from collections.abc import Collection, Generator, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
+from functools import partial
+from typing import IO
 
 from headwater._display import html
 from headwater._headwater import Migration, TableColumns, TableReader, TableRows
@@ -32,9 +34,7 @@ def read(
         positions: those of `file.positions` to read; by default, all.
     """
 
-    def read_range(start: int, end: int) -> bytes:
-        source.seek(start)
-        return source.read(end - start)
+    migration = Migration(before.schema.inference, after.schema.inference)
 
     def migrated(rows: TableRows) -> TableRows:
         if before.schema.original_columns or before.partitioning.levels:
@@ -43,7 +43,6 @@ def read(
             rows = rows.renamed(before.fields)
         return for_table(migration.rows(rows), after, columns)
 
-    migration = Migration(before.schema.inference, after.schema.inference)
     is_outdated = migration.affects(after.fields)
     stored = before.columns if is_outdated else columns
     known = table.constants(file, before)
@@ -54,7 +53,7 @@ def read(
     indexes = None if positions is None else (positions.start - file.first_row, positions.stop - file.first_row)
     with table.storage.open(file) as source:
         try:
-            reader = TableReader(source.seek(0, os.SEEK_END), read_range, stored, rows_max, indexes)
+            reader = TableReader(source.seek(0, os.SEEK_END), partial(_read_range, source), stored, rows_max, indexes)
             batches = (rows.with_constants(constant_columns, constants) for rows in reader)
             if is_outdated:
                 batches = (migrated(rows) for rows in batches)
@@ -62,6 +61,11 @@ def read(
                 yield rows.convert(columns, (before.record.topic, before.topic))
         except StorageError as error:
             raise error.reworded(f"cannot read `{file.path}`: {error.message}") from None
+
+
+def _read_range(source: IO[bytes], start: int, end: int) -> bytes:
+    source.seek(start)
+    return source.read(end - start)
 
 
 class Readers(ExitStack):

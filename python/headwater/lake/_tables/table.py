@@ -13,6 +13,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, suppress
+from dataclasses import dataclass
 from datetime import date
 from pathlib import Path
 from typing import ClassVar, Literal, NamedTuple, TypeVar
@@ -24,7 +25,6 @@ from headwater.lake._state.failure import Failure
 from headwater.lake._state.partitioning import FolderValue
 from headwater.lake._state.state import State, only
 from headwater.lake._tables.files import DataFile, NewFile, Place, Storage
-from headwater.lake._tables.schema import TableSchema
 
 _Result = TypeVar("_Result")
 Format = Literal["parquet", "iceberg", "delta"]
@@ -40,6 +40,38 @@ class Constants(NamedTuple):
     columns: TableColumns
     # The exact values by column. A date is text.
     values: dict[str, bool | int | str]
+
+
+@dataclass(frozen=True)
+class TableSchema:
+    """The columns of one version. The defaults suit a Parquet directory; Iceberg and Delta use `SharedSchema`."""
+
+    # None if the table does not exist.
+    state: State | None = None
+
+    def adapted(self, state: State) -> State:
+        """Returns a state with the names that the table already has for its new columns."""
+        return state
+
+    def declared_types(self, state: State) -> dict[str, str]:
+        """Returns the types that someone else has given the new columns of a state, as `Schema.declared_types`."""
+        return {}
+
+    def retyped(self, state: State) -> list[str]:
+        """Returns the columns whose type in the table's metadata a commit of `state` changes."""
+        return []
+
+    def has_other_type(self, column: str) -> bool:
+        """Returns whether another program has given a column another type than it has in the state."""
+        return False
+
+    def column_names(self) -> list[str]:
+        assert self.state is not None
+        return self.state.all_columns.names
+
+    def has_periods(self, state: State) -> bool:
+        """Returns whether each period of `Partitioning.time_level` has separate files."""
+        return state.partitioning.time_level is not None
 
 
 class Partitioner:
@@ -154,9 +186,9 @@ class Table(ABC):
         """Like `entries`, for a caller that needs the rows. Raises a `StorageError` if a file cannot be read."""
         files = self.entries()
         for file in files:
-            if file.obstacle and file.obstacle.prevents_reading:
+            if file.restriction and file.restriction.prevents_reading:
                 raise StorageError(
-                    f"cannot read the file `{file.path}` of the table `{self.name}`: {file.obstacle.reason}",
+                    f"cannot read the file `{file.path}` of the table `{self.name}`: {file.restriction.reason}",
                     hint="rewrite it with Iceberg's `rewrite_data_files`, or Delta's `REORG TABLE … APPLY (PURGE)`",
                 )
         return files
@@ -169,7 +201,7 @@ class Table(ABC):
 
     def why_not_replaceable(self, file: DataFile) -> str | None:
         """Returns why a file cannot be replaced without changing what other programs have written."""
-        return file.obstacle.reason if file.obstacle else None
+        return file.restriction.reason if file.restriction else None
 
     # Changes
 

@@ -4,10 +4,10 @@ deltalake 1.7 does reject the slower of two writers. But it never syncs an entry
 off makes the table unreadable. It also cannot commit files together with a property, and it drops the new columns of an
 append; `test_lake_maintenance.py` shows both failures. An entry is a few lines of JSON, and creating it is the commit.
 
-    table         lists the files; begin here
+    table         the loaded version; begin here
     version       loads a version, with the state of its export
-    transaction   one commit
-    actions       the parts of an entry: the protocol, statistics, and last records
+    files         the data files of a version
+    transaction   one commit, which takes its `actions` from `protocol`, `position` and `statistics`
     log           the files of the log, its checkpoints and its cleanup
     purge         removes the traces of erased rows from the log
 """

@@ -20,7 +20,6 @@ from headwater._runtime.waits import waiting
 from headwater.errors import StorageError
 from headwater.lake._formats.delta.actions import Action
 from headwater.lake._messages import log
-from headwater.lake._stores.local import LocalStore
 from headwater.lake._stores.scratch import scratch_directory
 from headwater.lake._stores.store import SLOW_SECONDS, Store
 
@@ -85,7 +84,7 @@ class DeltaLog:
             # The table may have been deleted and created again.
             self._downloads = {}
         store = self.store
-        is_readable = isinstance(store, LocalStore) and not store.unfinished_write()
+        is_readable = store.root and not store.unfinished_write()
         location = nullcontext(self.name) if is_readable else self._copy(version)
         with location as path, self._errors():
             yield deltalake.DeltaTable(path, version=version)

@@ -34,21 +34,21 @@ class Remaining(NamedTuple):
     columns: set[str]
 
 
-def purge(history: DeltaLog, version: Version, remaining: Remaining) -> None:
-    if not _purged_files(history, version, remaining):
+def purge(log: DeltaLog, version: Version, remaining: Remaining) -> None:
+    if not _purged_files(log, version, remaining):
         return
     # New readers then start at a checkpoint, and do not read entries while they change.
-    history.checkpoint(version.number)
-    contents = _purged_files(history, version, remaining)
+    log.checkpoint(version.number)
+    contents = _purged_files(log, version, remaining)
     # These optional files describe the old contents.
-    optional = [*history.names(CHECKSUM_FILE), *history.names(_COMPACTED_FILE), "_last_checkpoint"]
-    history.store.delete_all(f"{LOG}/{name}" for name in optional)
+    optional = [*log.names(CHECKSUM_FILE), *log.names(_COMPACTED_FILE), "_last_checkpoint"]
+    log.store.delete_all(f"{LOG}/{name}" for name in optional)
     # In this order, no version has the `add` of a file without its `remove`.
     for path in sorted(contents):
-        history.store.write(path, contents[path])
+        log.store.write(path, contents[path])
 
 
-def _purged_files(history: DeltaLog, version: Version, remaining: Remaining) -> dict[str, bytes]:
+def _purged_files(log: DeltaLog, version: Version, remaining: Remaining) -> dict[str, bytes]:
     """Returns the path and the new content of each file of the log that changes."""
 
     def purged(actions: list[Action]) -> list[Action] | None:
@@ -56,7 +56,7 @@ def _purged_files(history: DeltaLog, version: Version, remaining: Remaining) -> 
         return None if kept == actions else kept
 
     def rewritten(name: str) -> bytes | None:
-        content = history.store.read(f"{LOG}/{name}")
+        content = log.store.read(f"{LOG}/{name}")
         if content is None:
             return None
         if name.endswith(".json"):
@@ -72,7 +72,7 @@ def _purged_files(history: DeltaLog, version: Version, remaining: Remaining) -> 
         pq.write_table(pa.Table.from_pylist(kept, checkpoint.schema), output)
         return bytes(output.getvalue())
 
-    names = [name for name in history.names() if int(name[:20]) <= version.number]
+    names = [name for name in log.names() if int(name[:20]) <= version.number]
     with ThreadPoolExecutor(DOWNLOADS_MAX) as pool:
         contents = zip(names, pool.map(rewritten, names), strict=True)
         return {f"{LOG}/{name}": content for name, content in contents if content}
@@ -86,7 +86,7 @@ def _purged(action: Action, version: Version, remaining: Remaining) -> Action | 
     content: Action = action[kind]
     if kind == "metaData" and dict(content.get("configuration") or {}) != version.properties:
         # The state of the export is a property, and changes with the columns.
-        content = version.metadata
+        content = dict(version.metadata)
     elif kind == "commitInfo" and content.get("operationParameters"):
         content = content | {"operationParameters": {}}
     elif kind in ("add", "remove", "cdc") and unquote(content["path"]) not in remaining.paths:

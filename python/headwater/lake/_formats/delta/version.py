@@ -13,30 +13,24 @@ from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import count
-from typing import Any
+from typing import Any, cast
 from urllib.parse import unquote
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from headwater.errors import MisuseError
-from headwater.lake._formats.delta.actions import Action, unpacked_record
+from headwater.lake._formats.delta.actions import Action, Metadata, Protocol
 from headwater.lake._formats.delta.log import DeltaLog, commit_info, deltalake
-from headwater.lake._formats.errors import foreign_rows_error, gap_from_rows, unsupported_error
+from headwater.lake._formats.delta.position import ROWS_APPLICATION, with_position
+from headwater.lake._formats.errors import foreign_rows_error, gap_from_rows
 from headwater.lake._formats.shared import STATE_PROPERTY
-from headwater.lake._formats.shared.partitioning import PartitionField
+from headwater.lake._formats.shared.partition_fields import PartitionField
 from headwater.lake._formats.shared.schema import SharedSchema
 from headwater.lake._state.state import State
 
 ENGINE = "headwater/"
 PARQUET = {"provider": "parquet", "options": {}}
-# A `txn` whose version is the number of rows after the last export.
-ROWS_APPLICATION = "headwater:rows"
-
-
-def application(state: State, partition: int) -> str:
-    """Returns the id of the `txn` with the offset of a partition."""
-    return f"headwater:{state.topic}:{state.position.topic_id}:{partition}"
 
 
 @dataclass(frozen=True)
@@ -45,8 +39,8 @@ class Version:
 
     table_name: str
     number: int = -1
-    metadata: Action = field(default_factory=dict)
-    protocol: Action = field(default_factory=dict)
+    metadata: Metadata = field(default_factory=Metadata)
+    protocol: Protocol = field(default_factory=Protocol)
     # Its entry in the log, which shows whether the table has been deleted and created again.
     entry: bytes | None = None
     # The state as the log has it. `schema.state` also reflects what other programs have done to the columns.
@@ -72,24 +66,24 @@ class Version:
 
 
 class VersionReader:
-    def __init__(self, history: DeltaLog) -> None:
-        self._log = history
+    def __init__(self, log: DeltaLog) -> None:
+        self._log = log
         # The number of rows in the files without statistics, by their path.
         self._counted_rows: dict[str, int] = {}
 
     def newest(self, known: Version) -> Version:
         """Returns `known` itself after two small reads, if it is still the newest."""
-        history = self._log
-        is_same = known.stored_state and known.entry and history.entry(known.number) == known.entry
-        if is_same and not history.entry(known.number + 1):
+        log = self._log
+        is_same = known.stored_state and known.entry and log.entry(known.number) == known.entry
+        if is_same and not log.entry(known.number + 1):
             return known
-        if not history.names():
-            return Version(history.name)
+        if not log.names():
+            return Version(log.name)
         if found := self._without_columns():
             return found
-        with history.opened(None) as table:
+        with log.opened(None) as table:
             number = table.version()
-            version = Version(history.name, number, _metadata(table), _protocol(table), history.entry(number))
+            version = Version(log.name, number, _metadata(table), _protocol(table), log.entry(number))
             return self._with_state(version, table)
 
     def _without_columns(self) -> Version | None:
@@ -120,7 +114,7 @@ class VersionReader:
         number, is_certain = self._version_with_offsets(version.number)
         with nullcontext(table) if number == version.number else self._log.opened(number) as exported:
             gap = None if is_certain else gap_from_rows(name, rows, exported.transaction_version(ROWS_APPLICATION))
-            return replace(version, stored_state=self._with_position(state, exported), rows=rows, gap=gap)
+            return replace(version, stored_state=with_position(name, state, exported), rows=rows, gap=gap)
 
     def _stored_state(self, version: Version) -> State:
         """Returns the newest stored state. Also searches the log, because some tools remove unknown properties."""
@@ -134,17 +128,6 @@ class VersionReader:
         if stored is None:
             raise foreign_rows_error(self._log.name)
         return State.from_text(stored)
-
-    def _with_position(self, state: State, table: Any) -> State:
-        offsets = {partition: table.transaction_version(application(state, partition)) for partition in state.offsets}
-        if None in offsets.values():
-            raise unsupported_error(self._log.name, "its offsets have been removed")
-        records = {}
-        for partition, offset in offsets.items():
-            prefix = application(state, partition)
-            if packed := table.transaction_version(f"{prefix}:record"):
-                records[partition] = unpacked_record(offset, packed, table.transaction_version(f"{prefix}:trace"))
-        return replace(state, position=replace(state.position, offsets=offsets, last_records=records))
 
     def row_counts(self, added: pa.Table) -> list[int]:
         """Returns the number of rows in each file. Other programs need not write it into the log."""
@@ -180,7 +163,7 @@ class VersionReader:
         return newest, False
 
 
-def _metadata(table: Any) -> Action:
+def _metadata(table: Any) -> Metadata:
     metadata = table.metadata()
     return {
         "id": metadata.id,
@@ -194,7 +177,7 @@ def _metadata(table: Any) -> Action:
     }
 
 
-def _protocol(table: Any) -> Action:
+def _protocol(table: Any) -> Protocol:
     protocol = table.protocol()
     parts = {
         "minReaderVersion": protocol.min_reader_version,
@@ -202,7 +185,7 @@ def _protocol(table: Any) -> Action:
         "readerFeatures": protocol.reader_features,
         "writerFeatures": protocol.writer_features,
     }
-    return {name: value for name, value in parts.items() if value is not None}
+    return cast("Protocol", {name: value for name, value in parts.items() if value is not None})
 
 
 def _changed_files(actions: list[Action]) -> set[tuple[str, str | None]]:

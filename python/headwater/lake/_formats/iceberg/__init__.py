@@ -1,9 +1,10 @@
 """An Iceberg table. pyiceberg reads and writes its files, and the commits are put together here.
 
-table          what the next two have in common; begin here
-in_directory   a table that is only a directory
-in_catalog     a table in a catalog, with the helpers `catalogs` and `glue`
-version        loads the state of the export and the list of files
+table          the loaded version; begin here
+backend        the interface for loads and commits
+in_directory   the backend of a table that is only a directory
+in_catalog     the backend of a table in a catalog, with the helpers `catalogs` and `glue`
+version        reads the state of the export and the list of files
 transaction    one commit, which takes its parts from the next three
 columns        changes of the columns and of the partitioning
 manifests      writes a snapshot

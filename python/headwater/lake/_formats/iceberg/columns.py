@@ -19,15 +19,19 @@ from pyiceberg.table.sorting import SortOrder
 
 from headwater.errors import MisuseError
 from headwater.lake._formats.iceberg.updates import Updates
-from headwater.lake._formats.shared.arrow import table_schema
-from headwater.lake._formats.shared.layout import JsonType, Layout
-from headwater.lake._formats.shared.nested_types import FieldPath, as_struct, children_of, nested_kind, with_children
-from headwater.lake._formats.shared.partitioning import PartitionField
-from headwater.lake._formats.shared.schema import with_names
+from headwater.lake._formats.shared.nested_types import (
+    FIELD_ID,
+    FieldPath,
+    children_of,
+    nested_kind,
+    with_children,
+)
+from headwater.lake._formats.shared.partition_fields import PartitionField
+from headwater.lake._formats.shared.schema import record_type, table_schema, with_names
+from headwater.lake._formats.shared.schema_change import JsonType, SchemaChange
 from headwater.lake._state.partitioning import UNITS
 from headwater.lake._state.state import State
 
-FIELD_ID = b"PARQUET:field_id"
 # Iceberg numbers the fields of a partitioning from here.
 FIRST_PARTITION_ID = 1000
 TRANSFORM_KINDS: dict[str, Any] = {kind: kind for kind in ("identity", *UNITS)}
@@ -45,16 +49,16 @@ def new_table(state: State) -> tuple[Schema, partitioning.PartitionSpec]:
     return schema, partitioning.PartitionSpec(*fields)
 
 
-def column_changes(metadata: TableMetadata, layout: Layout) -> Updates:
-    """Returns the changes that give a table the columns of a layout."""
+def column_changes(metadata: TableMetadata, change: SchemaChange) -> Updates:
+    """Returns the updates that give a table its new columns."""
     ids = count(metadata.last_column_id + 1)
     stored = json.loads(metadata.schema().model_dump_json())
-    changed = layout.merged(stored, json.loads(without_ids(layout.columns).model_dump_json()))
+    changed = change.merged(stored, json.loads(without_ids(change.columns).model_dump_json()))
     if changed == stored:
         return Updates()
     # Iceberg cannot change `long` to `double`, so the rewritten files get a new column with the old name.
     new_ids: dict[int, int] = {}
-    fields = [_with_new_ids(each, ids, new_ids, is_new=each["name"] in layout.retyped) for each in changed["fields"]]
+    fields = [_with_new_ids(each, ids, new_ids, is_new=each["name"] in change.retyped) for each in changed["fields"]]
     keys = [new_ids.get(id, id) for id in metadata.schema().identifier_field_ids]
     schema_id = max(each.schema_id for each in metadata.schemas) + 1
     schema = Schema.model_validate({"fields": fields, "schema-id": schema_id, "identifier-field-ids": keys})
@@ -79,14 +83,14 @@ def column_changes(metadata: TableMetadata, layout: Layout) -> Updates:
     return Updates(tuple(updates), requirements)
 
 
-def partition_changes(table: PyIcebergTable, layout: Layout) -> Updates:
-    """Returns the changes that give a table the new partitioning of a layout."""
-    if not layout.new_partitioning:
+def partition_changes(table: PyIcebergTable, change: SchemaChange) -> Updates:
+    """Returns the updates that give a table its first partitioning."""
+    if not change.new_partitioning:
         return Updates()
     # This transaction only numbers the fields, and is never committed.
     draft = table.transaction()
     with draft.update_spec() as changed:
-        for name in layout.new_partitioning:
+        for name in change.new_partitioning:
             changed.add_identity(name)
     spec = draft.table_metadata.spec()
     is_new = spec.spec_id not in table.specs()
@@ -147,11 +151,7 @@ def partition_fields(spec: partitioning.PartitionSpec, schema: Schema) -> list[P
 def specs_without_source(table: TableMetadata) -> set[int]:
     """Returns the partitionings by a column that was dropped. pyiceberg cannot write their manifests again."""
     known = table.schema().field_ids
-    found = set()
-    for id, spec in table.specs().items():
-        if any(each.source_id not in known for each in spec.fields):
-            found.add(id)
-    return found
+    return {id for id, spec in table.specs().items() if any(each.source_id not in known for each in spec.fields)}
 
 
 def without_ids(columns: pa.Schema) -> Schema:
@@ -205,7 +205,7 @@ def with_distinct_paths(state: State, stored: pa.Schema) -> State:
             fields[name] = named.with_type(numbered(each.type, path))
         return with_children(type, fields) if fields else type
 
-    known = set(paths(as_struct(stored), ()))
-    own = as_struct(pa.schema(state.columns.with_plain_types()))
+    known = set(paths(pa.struct(stored), ()))
+    export_type = record_type(state)
     taken = set(map(".".join, known))
-    return with_names(state, own, numbered(own, ()))
+    return with_names(state, numbered(export_type, ()))

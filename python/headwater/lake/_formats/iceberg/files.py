@@ -82,24 +82,28 @@ def with_own_files(properties: dict[str, Any], storage_options: StorageOptions) 
 
 
 class TableFileIO(PyArrowFileIO):
+    def __init__(self, properties: dict[str, Any]) -> None:
+        super().__init__(properties)
+        self._default_by_scheme: dict[str, FileIO] = {}
+
     def _object(self, location: str) -> _Object | None:
         if not is_bucket_url(location):
             return None
         found = self.properties[BUCKETS].find(location, self.properties)
         return _Object(location, *found) if found else None
 
-    def _usual(self, location: str) -> FileIO:
-        """Returns what pyiceberg itself uses for a location."""
-        known = self.__dict__.setdefault("_by_scheme", {})
+    def _default_io(self, location: str) -> FileIO:
+        """Returns the client that pyiceberg itself would use for a location."""
         scheme, _, _ = self.parse_location(location, self.properties)
-        if scheme not in known:
+        if scheme not in self._default_by_scheme:
             properties = {name: value for name, value in self.properties.items() if name not in (PY_IO_IMPL, BUCKETS)}
-            known[scheme] = PyArrowFileIO(properties) if scheme == "file" else load_file_io(properties, location)
-        return known[scheme]  # type: ignore[no-any-return]
+            client = PyArrowFileIO(properties) if scheme == "file" else load_file_io(properties, location)
+            self._default_by_scheme[scheme] = client
+        return self._default_by_scheme[scheme]
 
     def new_input(self, location: str) -> Any:
         found = self._object(location)
-        return self._usual(location).new_input(location) if found is None else found
+        return self._default_io(location).new_input(location) if found is None else found
 
     def new_output(self, location: str) -> Any:
         found = self._object(location)
@@ -107,14 +111,14 @@ class TableFileIO(PyArrowFileIO):
             return found
         scheme, host, path = self.parse_location(location, self.properties)
         if scheme != "file":
-            return self._usual(location).new_output(location)
+            return self._default_io(location).new_output(location)
         return _SyncedFile(location, path, self.fs_by_scheme(scheme, host))
 
     def delete(self, location: str | InputFile | OutputFile) -> None:
         url = location if isinstance(location, str) else location.location
         found = self._object(url)
         if found is None:
-            self._usual(url).delete(url)
+            self._default_io(url).delete(url)
         else:
             found.store.delete(found.path)
 

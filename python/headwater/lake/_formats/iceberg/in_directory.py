@@ -7,11 +7,12 @@ The layout is that of Iceberg's Hadoop tables, which Spark, DuckDB and pyiceberg
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from posixpath import basename
 
 from pyiceberg.catalog.noop import NoopCatalog
+from pyiceberg.io import FileIO
 from pyiceberg.table import Table as PyIcebergTable
 from pyiceberg.table import update
 from pyiceberg.table.metadata import TableMetadata, TableMetadataUtil, new_table_metadata
@@ -19,20 +20,19 @@ from pyiceberg.table.sorting import UNSORTED_SORT_ORDER
 
 from headwater.errors import MisuseError
 from headwater.lake._errors import ConflictError
+from headwater.lake._formats.iceberg.backend import Backend, IcebergStorage
 from headwater.lake._formats.iceberg.columns import new_table
 from headwater.lake._formats.iceberg.files import Buckets, TableFileIO
 from headwater.lake._formats.iceberg.snapshots import expired_snapshots
-from headwater.lake._formats.iceberg.table import IcebergStorage, IcebergTable
-from headwater.lake._formats.iceberg.transaction import IcebergTransaction
 from headwater.lake._formats.iceberg.updates import Updates, snapshot_removal
-from headwater.lake._formats.in_store import StoreStorage, TableInStore
+from headwater.lake._formats.in_store import StoreStorage, read_failure, write_failure
 from headwater.lake._formats.shared import KEPT_SECONDS, STATE_PROPERTY
+from headwater.lake._state.failure import Failure
 from headwater.lake._state.state import State
 from headwater.lake._stores.bucket import BucketStore
 from headwater.lake._stores.file_names import is_own_data_path
 from headwater.lake._stores.store import StorageOptions, Store
 from headwater.lake._tables.files import DataFile, Storage
-from headwater.lake._tables.table import Transaction
 
 HINT = "metadata/version-hint.text"
 # Every version lists all snapshots, so an unlimited history would make each commit slower than the last. Further
@@ -40,29 +40,44 @@ HINT = "metadata/version-hint.text"
 SNAPSHOTS_MAX = 100
 
 
-class _DirectoryStorage(IcebergStorage, StoreStorage):
-    def __init__(self, table: IcebergDirectory) -> None:
-        # A tag or a second branch still needs files that the current snapshot lacks.
-        may_delete = table.version.table is not None and len(table.loaded.metadata.refs) <= 1
-        super().__init__(table.store, table.id if may_delete else None, table.in_store)
-        self._table = table
+class _DirectoryStorage(IcebergStorage):
+    """Lists and deletes files through the store, which takes fewer requests and also finds unlisted ones."""
+
+    def __init__(self, backend: DirectoryBackend, table_id: str | None) -> None:
+        super().__init__(backend)
+        self._in_store = backend.in_store
+        self._files = StoreStorage(backend.store, table_id, backend.in_store)
+
+    def own_paths(self) -> set[str]:
+        return self._files.own_paths()
 
     def delete(self, paths: Iterable[str], *, keeping: Iterable[DataFile] = ()) -> None:
-        super().delete(map(self._in_store, paths), keeping=keeping)
+        self._files.delete(map(self._in_store, paths), keeping=keeping)
+
+    def possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
+        return self._files.possibly_missing(files)
 
 
-class IcebergDirectory(TableInStore, IcebergTable):
+class DirectoryBackend(Backend):
     def __init__(self, store: Store, storage_options: StorageOptions) -> None:
-        super().__init__(store)
+        self.store = store
+        self.name = store.location
+        self.scratch = store.scratch
         self._io = TableFileIO(Buckets(storage_options, store if isinstance(store, BucketStore) else None).properties())
 
-    @property
-    def storage(self) -> Storage:
-        return _DirectoryStorage(self)
+    def io(self) -> FileIO:
+        return self._io
 
-    @property
-    def id(self) -> str:
-        return str(self.loaded.metadata.table_uuid)
+    def storage(self, table: PyIcebergTable | None) -> Storage:
+        # A tag or a second branch still needs files that the current snapshot lacks.
+        table_id = str(table.metadata.table_uuid) if table and len(table.metadata.refs) <= 1 else None
+        return _DirectoryStorage(self, table_id)
+
+    def failure(self, table: PyIcebergTable | None) -> Failure | None:
+        return read_failure(self.store)
+
+    def set_failure(self, table: PyIcebergTable | None, failure: Failure | None) -> None:
+        write_failure(self.store, failure)
 
     def in_store(self, location: str) -> str:
         return location.removeprefix(f"{self.name}/")
@@ -74,7 +89,7 @@ class IcebergDirectory(TableInStore, IcebergTable):
         location = f"{self.name}/{_file(version)}"
         return PyIcebergTable(("directory", "table"), metadata, location, self._io, NoopCatalog("directory"))
 
-    def _load(self) -> PyIcebergTable | None:
+    def load(self) -> PyIcebergTable | None:
         with self.errors("load"):
             version = self._newest()
             if not version:
@@ -97,32 +112,31 @@ class IcebergDirectory(TableInStore, IcebergTable):
         while (newest := self._newest()) and self.store.read(HINT) != b"%d" % newest:
             self.store.write(HINT, b"%d" % newest)
 
-    def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
-        if self.version.table is None:
-            # The first commit creates the table.
-            properties = {STATE_PROPERTY: state.to_text()}
-            self._use(self._table(new_table_metadata(*new_table(state), UNSORTED_SORT_ORDER, self.name, properties), 0))
-        return IcebergTransaction(self, state, deletes_replaced=deletes_replaced)
+    def create(self, state: State, *, deletes_replaced: bool) -> PyIcebergTable:
+        # Version 0 only exists in memory. The first commit writes version 1.
+        properties = {STATE_PROPERTY: state.to_text()}
+        return self._table(new_table_metadata(*new_table(state), UNSORTED_SORT_ORDER, self.name, properties), 0)
 
     def claim(self) -> None:
-        self.store.claim(self.format)
+        self.store.claim("iceberg")
 
-    def data_location(self, path: str) -> str:
+    def data_location(self, table: PyIcebergTable, path: str) -> str:
         return f"{self.name}/{path}"
 
     def upload(self, files: Mapping[str, Path]) -> None:
         self.store.upload({self.in_store(location): local for location, local in files.items()})
 
-    def deletable(self, *, deletes_replaced: bool) -> Callable[[str], bool]:
-        return lambda location: deletes_replaced or is_own_data_path(self.id, self.in_store(location))
+    def deletable(self, table: PyIcebergTable, *, deletes_replaced: bool) -> Callable[[str], bool]:
+        table_id = str(table.metadata.table_uuid)
+        return lambda location: deletes_replaced or is_own_data_path(table_id, self.in_store(location))
 
-    def _send(self, table: PyIcebergTable, updates: Updates, denied: str) -> None:
-        previous = _version(basename(table.metadata_location))
+    def _send(self, base: PyIcebergTable, updates: Updates, denied: str) -> PyIcebergTable:
+        previous = _version(basename(base.metadata_location))
         version = previous + 1
         with self.errors("commit to", denied):
-            changes = (updates + _expiry(table.metadata, updates)).changes
-            location = table.metadata_location if previous else None
-            metadata = update.update_table_metadata(table.metadata, changes, metadata_location=location)
+            changes = (updates + _expiry(base.metadata, updates)).changes
+            location = base.metadata_location if previous else None
+            metadata = update.update_table_metadata(base.metadata, changes, metadata_location=location)
             # The write fails after any other commit, so the requirements need no check.
             self.store.write_if(_file(version), metadata.model_dump_json().encode(), None)
             if self._newest() > previous + SNAPSHOTS_MAX:
@@ -132,9 +146,9 @@ class IcebergDirectory(TableInStore, IcebergTable):
             self._update_hint()
             if version > SNAPSHOTS_MAX + 1:
                 self.store.delete(_file(version - SNAPSHOTS_MAX - 1))
-            self._adopt(table, metadata, f"{self.name}/{_file(version)}")
+            return self._committed(base, metadata, f"{self.name}/{_file(version)}")
 
-    def _forget_metadata(self, table: PyIcebergTable) -> None:
+    def purge_metadata(self, table: PyIcebergTable) -> None:
         # Deleting a file would let a slow writer commit its version again, which no reader would see.
         current = _version(basename(table.metadata_location))
         content = table.metadata.model_dump_json().encode()

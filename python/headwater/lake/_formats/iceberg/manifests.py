@@ -26,7 +26,7 @@ from pyiceberg.utils.properties import property_as_bool
 
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.iceberg.columns import specs_without_source
-from headwater.lake._formats.shared.arrow import bounds
+from headwater.lake._formats.shared.bounds import footer_bounds
 from headwater.lake._tables.files import NewFile
 
 
@@ -199,8 +199,8 @@ def manifest_entry(file: NewFile, path: str, columns: pa.Schema, metadata: Table
     lows = {}
     highs = {}
     nulls = {}
-    for field, low, high, null_count in bounds(file, columns):
-        column: Any = metadata.schema().find_field(field.name)
+    for name, (low, high, null_count) in footer_bounds(file, columns).items():
+        column: Any = metadata.schema().find_field(name)
         lows[column.field_id] = to_bytes(column.field_type, low)
         highs[column.field_id] = to_bytes(column.field_type, high)
         nulls[column.field_id] = null_count

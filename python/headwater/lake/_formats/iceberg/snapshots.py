@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from itertools import pairwise
+from itertools import chain, pairwise
 
 from pyiceberg import manifest
 from pyiceberg.serializers import FromInputFile
@@ -64,10 +64,24 @@ def recent_snapshots(table: PyIcebergTable) -> list[Snapshot]:
 
 
 def delete_unused_files(table: PyIcebergTable, earlier: Iterable[Snapshot], may_delete: Callable[[str], bool]) -> None:
-    """Deletes the files that only those `earlier` snapshots list which the table has lost. Asks about data files.
+    """Deletes the files of the `earlier` snapshots that the table no longer has. `may_delete` selects data files."""
+    kept = {snapshot.snapshot_id for snapshot in table.metadata.snapshots}
+    removed = {snapshot.manifest_list: snapshot for snapshot in earlier if snapshot.snapshot_id not in kept}
+    if not removed:
+        return
+    try:
+        data_files, manifests = _unreachable_files(table, removed.values())
+    except FileNotFoundError:
+        # Another exporter has expired a snapshot that this version still has, so the files in use are unknown.
+        return
+    # Delete a file before the one that lists it, so that another call can complete an interrupted one.
+    for path in [*filter(may_delete, data_files), *manifests, *removed]:
+        with suppress(FileNotFoundError):
+            table.io.delete(path)
 
-    A file is deleted before the one that lists it, so another call completes an interrupted one.
-    """
+
+def _unreachable_files(table: PyIcebergTable, removed: Iterable[Snapshot]) -> tuple[set[str], set[str]]:
+    """Returns the data files and the manifests that only the `removed` snapshots list. Some may already be deleted."""
 
     def manifests(snapshot: Snapshot) -> dict[str, manifest.ManifestFile]:
         return {each.manifest_path: each for each in snapshot.manifests(table.io)}
@@ -75,32 +89,24 @@ def delete_unused_files(table: PyIcebergTable, earlier: Iterable[Snapshot], may_
     def data_files(listing: manifest.ManifestFile) -> set[str]:
         return {entry.data_file.file_path for entry in listing.fetch_manifest_entry(table.io)}
 
-    kept = {snapshot.snapshot_id: snapshot for snapshot in table.metadata.snapshots}
-    removed = {snapshot.manifest_list: snapshot for snapshot in earlier if snapshot.snapshot_id not in kept}
-    if not removed:
-        return
-    # A snapshot inside the history of the newest one has only the files of its parent, and newer ones.
-    newest, *between = history(table.metadata, table.current_snapshot())
-    skipped = {each.snapshot_id for each in between[:-1]}
-    unused: dict[str, manifest.ManifestFile] = {}
-    for snapshot in removed.values():
+    candidates: dict[str, manifest.ManifestFile] = {}
+    for snapshot in removed:
         with suppress(FileNotFoundError):
-            unused |= manifests(snapshot)
-    # Another exporter may be deleting the same files.
-    with suppress(FileNotFoundError):
-        used: dict[str, manifest.ManifestFile] = {}
-        for snapshot in [newest, *(each for id, each in kept.items() if id not in skipped)]:
+            candidates |= manifests(snapshot)
+    # Skip the snapshots between the newest and its oldest ancestor: each only has its parent's files, and newer ones.
+    skipped = {each.snapshot_id for each in list(history(table.metadata, table.current_snapshot()))[1:-1]}
+    used: dict[str, manifest.ManifestFile] = {}
+    for snapshot in table.metadata.snapshots:
+        if snapshot.snapshot_id not in skipped:
             used |= manifests(snapshot)
-        unused = {path: each for path, each in unused.items() if path not in used}
-        files: set[str] = set()
-        for listing in unused.values():
-            with suppress(FileNotFoundError):
-                files |= data_files(listing)
-        for listing in used.values() if files else ():
-            files -= data_files(listing)
-        for path in [*filter(may_delete, files), *unused, *removed]:
-            with suppress(FileNotFoundError):
-                table.io.delete(path)
+    unused = candidates.keys() - used.keys()
+    files: set[str] = set()
+    for path in unused:
+        with suppress(FileNotFoundError):
+            files |= data_files(candidates[path])
+    if files:
+        files.difference_update(chain.from_iterable(map(data_files, used.values())))
+    return files, unused
 
 
 def count_rows(table: PyIcebergTable) -> int:

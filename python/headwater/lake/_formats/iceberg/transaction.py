@@ -15,12 +15,12 @@ import pyarrow as pa
 from pyiceberg import manifest, transforms
 from pyiceberg.table import Table as PyIcebergTable
 from pyiceberg.table import update
-from pyiceberg.table.metadata import TableMetadata
 from pyiceberg.table.snapshots import Operation
 
 from headwater._headwater import TableColumns
 from headwater.errors import StorageError
 from headwater.lake._formats.errors import unsupported_error
+from headwater.lake._formats.iceberg.backend import Backend
 from headwater.lake._formats.iceberg.columns import (
     column_changes,
     column_errors,
@@ -35,8 +35,8 @@ from headwater.lake._formats.iceberg.snapshots import (
     delete_unused_files,
     expired_snapshots,
 )
-from headwater.lake._formats.iceberg.table import IcebergTable
 from headwater.lake._formats.iceberg.updates import Updates, snapshot_removal
+from headwater.lake._formats.iceberg.version import Version
 from headwater.lake._formats.shared import KEPT_SECONDS, STATE_PROPERTY
 from headwater.lake._formats.shared.partitioner import SharedPartitioner
 from headwater.lake._messages import warn
@@ -60,37 +60,48 @@ class _Step(NamedTuple):
 
 
 class IcebergTransaction(Transaction):
-    """Collects changes of the columns and new snapshots, and commits them once."""
+    """Collects changes of the columns and new snapshots, and commits them once. `on_commit` gets each new version."""
 
-    def __init__(self, table: IcebergTable, state: State, *, deletes_replaced: bool) -> None:
+    def __init__(
+        self,
+        backend: Backend,
+        version: Version,
+        state: State,
+        on_commit: Callable[[PyIcebergTable], None],
+        *,
+        deletes_replaced: bool,
+    ) -> None:
+        assert version.table is not None
         self.uploads: list[str] = []
-        self._table = table
-        self._loaded = loaded = table.loaded
+        self._backend = backend
+        self._version = version
+        self._base = loaded = version.table
+        self._on_commit = on_commit
         self._deletes_replaced = deletes_replaced
-        _check_writable(table.name, loaded)
-        self._layout = layout = table.schema.layout(state)
+        _check_writable(backend.name, loaded)
+        self._change = change = version.schema.change_for(state)
         # A retyped column gets a new id. Readers then fail if an earlier partitioning has the old one as its source.
         earlier = chain.from_iterable(partition_fields(spec, loaded.schema()) for spec in loaded.specs().values())
-        table.schema.check_not_retyped(layout, [each.source for each in earlier if each.source])
+        version.schema.check_not_retyped(change, [each.source for each in earlier if each.source])
         with column_errors():
-            columns = column_changes(loaded.metadata, layout)
-            partitions = partition_changes(self._with_metadata(columns.applied_to(loaded.metadata)), layout)
-            self._definition = columns + partitions
+            columns = column_changes(loaded.metadata, change)
+            draft = backend.with_credentials(loaded, columns.applied_to(loaded.metadata))
+            self._definition = columns + partition_changes(draft, change)
             self._metadata = self._definition.applied_to(loaded.metadata)
         schema = self._metadata.schema()
-        self.partitioner = SharedPartitioner(table.schema, state, partition_fields(self._metadata.spec(), schema))
+        self.partitioner = SharedPartitioner(version.schema, state, partition_fields(self._metadata.spec(), schema))
         # From a struct instead of a list, pyarrow 18 would drop the ids inside maps.
-        self.columns = TableColumns(pa.schema(list(with_ids(pa.struct(layout.columns), schema.as_struct()))))
+        self.columns = TableColumns(pa.schema(list(with_ids(pa.struct(change.columns), schema.as_struct()))))
         self.file_columns = self.columns
 
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
-        before = self._table.state
+        before = self._version.schema.state
         rewritten = [file for file in files if file.replaces]
         added = [file for file in files if not file.replaces]
         steps = []
         if rewritten:
             assert before is not None
-            operation = Operation.OVERWRITE if self._layout.retyped else Operation.REPLACE
+            operation = Operation.OVERWRITE if self._change.retyped else Operation.REPLACE
             steps.append(_Step(operation, before, [file for file in rewritten if file.rows], replaced_files(files)))
         if added or removed or not rewritten or before is None or before.position != state.position:
             steps.append(_Step(Operation.OVERWRITE if removed else Operation.APPEND, state, added, removed))
@@ -100,26 +111,25 @@ class IcebergTransaction(Transaction):
         self._commit(state, [_Step(Operation.DELETE, state, [], files)])
 
     def _commit(self, state: State, steps: Sequence[_Step]) -> None:
-        table = self._table
-        before = self._loaded.metadata
-        table.claim()
-        # This renews the credentials if they are old.
-        table.io()
+        backend = self._backend
+        backend.claim()
+        base = backend.with_credentials(self._base)
         denied = "ask for the right to write to its location"
-        with table.unless_changed(), table.errors("write the files of", denied):
-            snapshots = self._write_snapshots(steps)
+        with backend.conflict_if_outdated(base), backend.errors("write the files of", denied):
+            snapshots = self._write_snapshots(base, steps)
         properties = Updates((update.SetPropertiesUpdate(updates={STATE_PROPERTY: state.to_text()}),))
-        table.commit(self._loaded, self._definition + snapshots + properties)
-        may_delete = table.deletable(deletes_replaced=self._deletes_replaced)
-        if may_delete and self._loaded.properties.get("gc.enabled", "true").lower() != "false":
-            self._clean_up(before, may_delete)
+        committed = backend.commit(backend.with_credentials(base), self._definition + snapshots + properties)
+        self._on_commit(committed)
+        may_delete = backend.deletable(committed, deletes_replaced=self._deletes_replaced)
+        if may_delete and committed.properties.get("gc.enabled", "true").lower() != "false":
+            self._clean_up(committed, may_delete)
 
-    def _write_snapshots(self, steps: Sequence[_Step]) -> Updates:
-        table = self._table
-        has_new_ids = bool(self._layout.retyped and table.state and table.state.reading.has_had_rows)
-        retypings = table.version.retypings + has_new_ids
-        rows = count_rows(self._loaded)
-        head = self._loaded.current_snapshot()
+    def _write_snapshots(self, base: PyIcebergTable, steps: Sequence[_Step]) -> Updates:
+        before = self._version.schema.state
+        has_new_ids = bool(self._change.retyped and before and before.reading.has_had_rows)
+        retypings = self._version.retypings + has_new_ids
+        rows = count_rows(base)
+        head = base.current_snapshot()
         changes: list[Any] = []
         for sequence_number, (operation, state, added, removed) in enumerate(
             steps, self._metadata.next_sequence_number()
@@ -127,7 +137,7 @@ class IcebergTransaction(Transaction):
             entries = self._upload(added, state)
             rows += sum(file.rows for file in added) - sum(file.rows for file in removed)
             position = state.position.to_json() | {"retypings": retypings, "rows": rows}
-            writer = SnapshotWriter(self._with_metadata(self._metadata), head, sequence_number)
+            writer = SnapshotWriter(self._backend.with_credentials(base, self._metadata), head, sequence_number)
             paths = {file.path for file in removed}
             head = writer.write(operation, entries, paths, {POSITION_PROPERTY: to_text(position)})
             reference = {"ref-name": "main", "type": "branch", "snapshot-id": head.snapshot_id}
@@ -145,25 +155,21 @@ class IcebergTransaction(Transaction):
         located = {}
         for file in files:
             path = new_data_path(str(self._metadata.table_uuid), f"data/{state.folder_path(file.folder)}")
-            located[self._table.data_location(path)] = file
+            located[self._backend.data_location(self._base, path)] = file
         # The upload may take the local files away.
-        entries = [manifest_entry(file, at, self._layout.columns, self._metadata) for at, file in located.items()]
-        self._table.upload({at: file.local for at, file in located.items()})
+        entries = [manifest_entry(file, url, self._change.columns, self._metadata) for url, file in located.items()]
+        self._backend.upload({url: file.local for url, file in located.items()})
         self.uploads += located
         return entries
 
-    def _with_metadata(self, metadata: TableMetadata) -> PyIcebergTable:
-        """Returns the table as it will be, with credentials that are not too old. It is never committed to."""
-        loaded = self._loaded
-        return PyIcebergTable(loaded.name(), metadata, loaded.metadata_location, self._table.io(), loaded.catalog)
-
-    def _clean_up(self, before: TableMetadata, may_delete: Callable[[str], bool]) -> None:
+    def _clean_up(self, table: PyIcebergTable, may_delete: Callable[[str], bool]) -> None:
         """Removes old snapshots and their files. The commit is complete without this."""
         try:
-            if self._deletes_replaced and (expired := expired_snapshots(self._loaded.metadata, KEPT_SECONDS)):
-                self._table.commit(self._loaded, snapshot_removal(expired))
-            with self._table.errors("delete files of"):
-                delete_unused_files(self._loaded, before.snapshots, may_delete)
+            if self._deletes_replaced and (expired := expired_snapshots(table.metadata, KEPT_SECONDS)):
+                table = self._backend.commit(table, snapshot_removal(expired))
+                self._on_commit(table)
+            with self._backend.errors("delete files of"):
+                delete_unused_files(table, self._base.metadata.snapshots, may_delete)
         except StorageError as error:
             if not error.retriable:
                 hint = (

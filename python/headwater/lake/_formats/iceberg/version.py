@@ -13,7 +13,6 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from pyiceberg import manifest
-from pyiceberg.io import FileIO
 from pyiceberg.serializers import FromInputFile
 from pyiceberg.table import Table as PyIcebergTable
 
@@ -21,14 +20,14 @@ from headwater.lake._formats.errors import HAS_DELETES, foreign_rows_error, gap_
 from headwater.lake._formats.iceberg.columns import partition_fields, specs_without_source, with_distinct_paths
 from headwater.lake._formats.iceberg.snapshots import POSITION_PROPERTY, count_rows, descends_from, history
 from headwater.lake._formats.shared import STATE_PROPERTY
-from headwater.lake._formats.shared.partitioning import StoredPartitioning
+from headwater.lake._formats.shared.partition_fields import TablePartitioning
 from headwater.lake._formats.shared.schema import SharedSchema
 from headwater.lake._state.document import Document
 from headwater.lake._state.state import Position, State
-from headwater.lake._tables.files import DataFile, Obstacle
+from headwater.lake._tables.files import DataFile, Restriction
 
-_NOT_PARQUET = Obstacle("it is not in the format Parquet", prevents_reading=True)
-_LACKS_SOURCE = Obstacle("it is partitioned by a column that was dropped, so another program must rewrite it first")
+_NOT_PARQUET = Restriction("it is not in the format Parquet", prevents_reading=True)
+_LACKS_SOURCE = Restriction("it is partitioned by a column that was dropped, so another program must rewrite it first")
 
 
 class IcebergSchema(SharedSchema):
@@ -39,26 +38,26 @@ class IcebergSchema(SharedSchema):
 
 @dataclass(frozen=True)
 class Version:
-    # None if the table does not exist. A commit gives this object the new metadata.
+    # None if the table does not exist.
     table: PyIcebergTable | None
     schema: IcebergSchema
-    # How often a column has got a new id for another type.
+    # The number of commits that changed the type of a column, which gives it a new id.
     retypings: int = 0
     # See `Table.gap`.
     gap: str | None = None
 
 
 def read_version(name: str, table: PyIcebergTable) -> Version:
-    def schema(state: State | None, *, is_planned: bool = False) -> IcebergSchema:
+    def schema(state: State | None, *, has_commit: bool = True) -> IcebergSchema:
         fields = partition_fields(table.spec(), table.schema())
-        return IcebergSchema.of(name, table.schema().as_arrow(), fields, state, is_planned=is_planned)
+        return IcebergSchema.of(name, table.schema().as_arrow(), fields, state, has_commit=has_commit)
 
     snapshots = history(table.metadata, table.current_snapshot())
     positions = (snapshot.summary[POSITION_PROPERTY] for snapshot in snapshots if snapshot.summary)
     in_history = next(filter(None, positions), None)
     if not (in_history or POSITION_PROPERTY in table.properties or count_rows(table)):
         planned = table.properties.get(STATE_PROPERTY)
-        return Version(table, schema(None if planned is None else State.from_text(planned), is_planned=True))
+        return Version(table, schema(None if planned is None else State.from_text(planned), has_commit=False))
     properties = _own_properties(name, table)
     state = State.from_text(properties[STATE_PROPERTY])
     last = Document.parse(properties[POSITION_PROPERTY], "position")
@@ -84,11 +83,12 @@ def _own_properties(name: str, table: PyIcebergTable) -> dict[str, str]:
     raise foreign_rows_error(name)
 
 
-def list_files(table: PyIcebergTable, io: FileIO, schema: SharedSchema) -> list[DataFile]:
+def list_files(table: PyIcebergTable, schema: SharedSchema) -> list[DataFile]:
     """Returns the data files of the current snapshot."""
     snapshot = table.current_snapshot()
     if not (snapshot and schema.state):
         return []
+    io = table.io
     found = [entry.data_file for each in snapshot.manifests(io) for entry in each.fetch_manifest_entry(io)]
     data = {file.file_path: file for file in found if file.content == manifest.DataFileContent.DATA}
     if any(file.content == manifest.DataFileContent.EQUALITY_DELETES for file in found):
@@ -98,7 +98,7 @@ def list_files(table: PyIcebergTable, io: FileIO, schema: SharedSchema) -> list[
         tasks = table.scan().plan_files() if len(found) > len(data) else ()
         with_deletes = {task.file.file_path for task in tasks if task.delete_files}
     place_finders = {
-        id: StoredPartitioning(schema.columns, partition_fields(spec, table.schema())).place_finder(schema.state)
+        id: TablePartitioning(schema.columns, partition_fields(spec, table.schema())).place_finder(schema.state)
         for id, spec in table.specs().items()
     }
     unwritable = specs_without_source(table.metadata)
@@ -108,12 +108,12 @@ def list_files(table: PyIcebergTable, io: FileIO, schema: SharedSchema) -> list[
         if stored.spec_id != table.metadata.default_spec_id:
             # A file of an earlier partitioning must not be merged with a current one that has the same values.
             place = place._replace(partition=(*place.partition, f"spec {stored.spec_id}"))
-        obstacle = None
+        restriction = None
         if stored.file_format != manifest.FileFormat.PARQUET:
-            obstacle = _NOT_PARQUET
+            restriction = _NOT_PARQUET
         elif path in with_deletes:
-            obstacle = HAS_DELETES
+            restriction = HAS_DELETES
         elif stored.spec_id in unwritable:
-            obstacle = _LACKS_SOURCE
-        files.append(DataFile(path, place, stored.record_count, stored.file_size_in_bytes, obstacle=obstacle))
+            restriction = _LACKS_SOURCE
+        files.append(DataFile(path, place, stored.record_count, stored.file_size_in_bytes, restriction=restriction))
     return files

@@ -15,7 +15,7 @@ from headwater._headwater import TableColumns
 from headwater.lake._formats.errors import unsupported_error
 from headwater.lake._state.partitioning import Folder, folder_name, free_folder_column
 from headwater.lake._state.state import State
-from headwater.lake._tables.schema import TableSchema
+from headwater.lake._tables.table import TableSchema
 
 
 class DirectorySchema(TableSchema):

@@ -42,7 +42,7 @@ class Manifest:
     # Whether rows can move between folders, so that readers must not see only some folders changed.
     moves_rows: bool = False
     # The folder in which the manifest was written. It moves afterwards if the commit has changed the partitioning.
-    first_folder: str = ""
+    folder_before_move: str = ""
     # The time of the commit.
     time_ms: int | None = None
     # The text of `Table.failure`. Polars would reject a separate file.
@@ -108,7 +108,7 @@ def manifest_to_text(manifest: Manifest) -> str:
             "staged": manifest.staged,
             "replaced": manifest.replaced,
             "moves_rows": manifest.moves_rows,
-            "first_folder": manifest.first_folder,
+            "first_folder": manifest.folder_before_move,
             "time_ms": manifest.time_ms,
             "error": manifest.error,
         }
@@ -133,7 +133,7 @@ def manifest_from_text(text: str) -> Manifest:
         staged=stored.by_name("staged", str),
         replaced=stored.array("replaced", str),
         moves_rows=stored.value("moves_rows", bool),
-        first_folder=stored.value("first_folder", str),
+        folder_before_move=stored.value("first_folder", str),
         time_ms=stored.added("time_ms", int),
         error=stored.added("error", str),
     )

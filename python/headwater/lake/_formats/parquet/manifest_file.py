@@ -35,7 +35,7 @@ class ManifestFile:
     manifest: Manifest = field(compare=False)
 
     @property
-    def is_misplaced(self) -> bool:
+    def must_move(self) -> bool:
         return self.folder != _final_folder(self.manifest.state)
 
     def is_current(self) -> bool:
@@ -43,9 +43,9 @@ class ManifestFile:
 
     def replace_with(self, manifest: Manifest) -> None:
         """Raises `ConflictError` if the file has changed since it was read."""
-        text = manifest_to_text(replace(manifest, first_folder=self.folder))
+        text = manifest_to_text(replace(manifest, folder_before_move=self.folder))
         content = manifest_file(file_columns(self.store.location, manifest.state), text)
-        with self.store.locked(self.folder):
+        with self.store.locked(recovering=self.folder):
             self.store.write_if(self.folder + MANIFEST, content, self.content)
 
     def move(self) -> ManifestFile:
@@ -64,8 +64,8 @@ def find_manifest(store: Store, known: ManifestFile | None = None) -> ManifestFi
     """Returns the newest manifest. If that is still `known`, it is not parsed again, which is slow with many files."""
     # Search twice, because the first search can miss a manifest that is being moved.
     found = _manifests(store, known) or _manifests(store, known)
-    # A power failure during the move can leave it in both folders. The misplaced one makes `recover` repeat the move.
-    return max(found, key=lambda each: (each.manifest.commit, each.is_misplaced), default=None)
+    # A power failure during the move can leave it in both folders. Prefer the old one, so `recover` repeats the move.
+    return max(found, key=lambda each: (each.manifest.commit, each.must_move), default=None)
 
 
 def reserve_manifest(store: Store, state: State) -> ManifestFile:
@@ -91,7 +91,7 @@ def _manifests(store: Store, known: ManifestFile | None) -> list[ManifestFile]:
         else:
             is_damaged = True
             continue
-        if folder in (_final_folder(manifest.state), manifest.first_folder):
+        if folder in (_final_folder(manifest.state), manifest.folder_before_move):
             found.append(ManifestFile(store, folder, content, manifest))
     if is_damaged and not found:
         raise StorageError(f"the manifest of `{store.location}` is damaged", hint="export to a new table")

@@ -9,22 +9,13 @@ folder has a barrier: a file `unfinished-commit-7.parquet` that is not Parquet, 
 
 from __future__ import annotations
 
-import os
 import re
-import shutil
 from collections import defaultdict
 from dataclasses import dataclass, field
-from posixpath import basename, dirname
-from stat import S_ISREG
+from posixpath import dirname
 
-from headwater._headwater import exchange_paths
-from headwater._process.platforms import CAN_EXCHANGE_PATHS
 from headwater.lake._formats.parquet.manifest import STAGED, Manifest
-from headwater.lake._messages import log
-from headwater.lake._stores.disk import rename, sync
 from headwater.lake._stores.file_names import is_own_name
-from headwater.lake._stores.local import LocalStore
-from headwater.lake._stores.scratch import scratch_directory
 from headwater.lake._stores.store import Store
 
 BARRIER = re.compile(r"(?:[^/]+=[^/]+/)+unfinished-commit-([0-9]+)\.parquet")
@@ -99,47 +90,14 @@ def _remaining_work(
 
 
 def _replace_files(store: Store, manifest: Manifest, folder: str, work: _Replacement) -> None:
-    if (work.deleted or work.overwritten) and CAN_EXCHANGE_PATHS and isinstance(store, LocalStore) and store.has_links:
-        try:
-            if _exchange_folder(store, folder, work):
-                return
-        except OSError as error:
-            log.info("replacing the files of `%s` one by one: %s", store.location, error)
+    if (work.deleted or work.overwritten) and store.try_exchange(folder, work.staged, work.deleted):
+        return
     if work.deleted:
         store.write(_barrier(folder, manifest), BARRIER_TEXT)
     for path in work.deleted:
         store.delete(path)
     for path in sorted(work.staged, reverse=True):
         store.move({path: work.staged[path]})
-
-
-def _exchange_folder(store: LocalStore, folder: str, work: _Replacement) -> bool:
-    """Builds the next content of a folder from hard links, and exchanges the two.
-
-    Returns False, and changes nothing, if the folder is a symbolic link or has other entries than plain files.
-    """
-    live = store.root / folder
-    entries = {f"{folder}/{name}": (live / name).lstat() for name in store.names(folder)}
-    if not live.is_dir() or live.is_symlink() or not all(S_ISREG(entry.st_mode) for entry in entries.values()):
-        return False
-    # Build it beside the table. Inside, readers of `**/*.parquet` would find the files twice.
-    with scratch_directory(store.root.parent) as scratch:
-        copy = scratch.new_path()
-        copy.mkdir()
-        shutil.copymode(live, copy)
-        sources = {path: path for path in entries.keys() - work.deleted} | work.staged
-        for path, source in sources.items():
-            os.link(store.root / source, copy / basename(path))
-        sync(copy)
-        exchange_paths(copy, live)
-        # Another program may have saved a file in the meantime.
-        for file in list(copy.iterdir()):
-            known = entries.get(f"{folder}/{file.name}")
-            if known is None or not os.path.samestat(known, file.lstat()):
-                rename(file, live / file.name)
-                sync(live)
-        sync(live.parent)
-    return True
 
 
 def _barrier(folder: str, manifest: Manifest) -> str:

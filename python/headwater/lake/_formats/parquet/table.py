@@ -13,7 +13,7 @@ from typing import IO
 
 from headwater.errors import MisuseError
 from headwater.lake._errors import ConflictError
-from headwater.lake._formats.in_store import StoreStorage, TableInStore
+from headwater.lake._formats.in_store import StoreStorage, read_failure, write_failure
 from headwater.lake._formats.parquet.layout import DirectorySchema, file_columns
 from headwater.lake._formats.parquet.manifest import Manifest, next_manifest
 from headwater.lake._formats.parquet.manifest_file import ManifestFile, find_manifest, reserve_manifest
@@ -28,13 +28,15 @@ from headwater.lake._tables.folders import check_empty_text
 from headwater.lake._tables.table import Partitioner, Table, Transaction, change_newest
 
 
-class ParquetDirectory(TableInStore):
+class ParquetDirectory(Table):
     format = "parquet"
     lists_files = False
 
     def __init__(self, store: Store) -> None:
-        super().__init__(store)
-        self.can_overwrite = isinstance(store, LocalStore)
+        self.store = store
+        self.name = store.location
+        self.scratch = store.scratch
+        self.can_overwrite = store.root is not None
         # None if the table does not exist.
         self._loaded: ManifestFile | None = None
         # The last one whose files `recover` has published; None at first, and after an attempt that has failed.
@@ -67,12 +69,12 @@ class ParquetDirectory(TableInStore):
 
     def failure(self) -> Failure | None:
         if self._manifest is None:
-            return super().failure()
+            return read_failure(self.store)
         return Failure.from_text(self._manifest.error) if self._manifest.error else None
 
     def set_failure(self, failure: Failure | None) -> None:
         if self._loaded is None:
-            super().set_failure(failure)
+            write_failure(self.store, failure)
         else:
             self._loaded.replace_with(replace(self._loaded.manifest, error=failure.to_text() if failure else None))
 
@@ -88,9 +90,9 @@ class ParquetDirectory(TableInStore):
             self.set_failure(None)
         before = self._loaded or reserve_manifest(self.store, state)
         manifest, uploads = next_manifest(before.manifest, state, files, removed, deletes_removed=deletes_removed)
-        with self.store.locked(before.folder):
-            if isinstance(self.store, LocalStore) and not before.is_current():
-                # Report the conflict before the files are moved, so that the caller still has them.
+        with self.store.locked(recovering=before.folder):
+            if self.store.root and not before.is_current():
+                # On a disk, `upload` moves the files. Report the conflict first, so that the caller still has them.
                 raise ConflictError
             self.store.upload(uploads)
             before.replace_with(manifest)
@@ -101,7 +103,7 @@ class ParquetDirectory(TableInStore):
         """Deletes files before it commits their removal, because readers would still see them afterwards."""
         assert self._loaded is not None
         # Another writer may be moving a file into a folder that becomes empty here.
-        with self.store.locked(self._loaded.folder):
+        with self.store.locked(recovering=self._loaded.folder):
             self.store.delete_all(file.path for file in files)
         self.commit(state, [], files, deletes_removed=False)
 
@@ -111,7 +113,7 @@ class ParquetDirectory(TableInStore):
             return
         if self.scratch:
             remove_unfinished(self.scratch)
-        with self.store.locked(loaded.folder):
+        with self.store.locked(recovering=loaded.folder):
             # Without locks, the check of the manifest only covers the files that were listed before it.
             staged = staged_files(self.store, loaded.manifest.commit)
             if not loaded.is_current():
@@ -120,15 +122,15 @@ class ParquetDirectory(TableInStore):
             searches_barriers = self._published is None
             self._published = None
             publish(self.store, loaded.manifest, staged, searches_barriers=searches_barriers)
-            self._published = self._loaded = loaded.move() if loaded.is_misplaced else loaded
+            self._published = self._loaded = loaded.move() if loaded.must_move else loaded
 
     def overwriting(self) -> AbstractContextManager[Table]:
-        return self._new_table(self.store.root) if isinstance(self.store, LocalStore) else super().overwriting()
+        return self._new_table(self.store.root.parent) if self.store.root else super().overwriting()
 
     @contextmanager
-    def _new_table(self, beside: Path) -> Iterator[Table]:
+    def _new_table(self, parent: Path) -> Iterator[Table]:
         # Build it beside the table. Inside, readers of `**/*.parquet` would find the new files.
-        with scratch_directory(beside.parent) as scratch:
+        with scratch_directory(parent) as scratch:
             root = scratch.new_path() / "table"
             root.mkdir(parents=True)
             new = ParquetDirectory(LocalStore(root, is_private=True))

@@ -11,6 +11,8 @@ from headwater.lake._messages import quoted
 
 # The names from a column down to a nested field. Lists have an `element`, and maps a `key` and a `value`.
 FieldPath = tuple[str, ...]
+# The key of Iceberg's id in the metadata of a field.
+FIELD_ID = b"PARQUET:field_id"
 _NUMBERS = {
     pa.int8(): "byte",
     pa.int16(): "short",
@@ -22,22 +24,27 @@ _NUMBERS = {
 _OTHERS = {pa.string(): "string", pa.binary(): "binary", pa.bool_(): "boolean", pa.date32(): "date"}
 
 
-def declared_type(path: FieldPath, own: pa.DataType, stored: pa.DataType, kinds: dict[FieldPath, str]) -> str | None:
-    """Returns a stored type in the syntax of a value schema, for values whose inferred type is `own`."""
-    if normalized(stored) == pa.string() and (nested_kind(own) or kinds.get(path) == "variant"):
+def declared_type(
+    path: FieldPath, export_type: pa.DataType, table_type: pa.DataType, kinds: dict[FieldPath, str]
+) -> str | None:
+    """Returns the type in a value schema that makes the export write `table_type`; None if there is none.
+
+    For example, objects need `variant` for a column of strings. `kinds` is `TableColumns.types` of the export.
+    """
+    if normalized(table_type) == pa.string() and (nested_kind(export_type) or kinds.get(path) == "variant"):
         return "variant"
-    if pa.types.is_timestamp(own) and own.tz and pa.types.is_timestamp(stored):
+    if pa.types.is_timestamp(export_type) and export_type.tz and pa.types.is_timestamp(table_type):
         # A column without a zone gets the time in UTC.
         return "timestamp"
-    if not nested_kind(own) or nested_kind(own) != nested_kind(stored):
-        return type_name(stored)
-    known = {name.lower(): each.type for name, each in children_of(stored).items()}
+    if not is_same_nesting(export_type, table_type):
+        return type_name(table_type)
+    in_table = {name.lower(): type for name, type in child_types(table_type).items()}
     types = {
-        name: declared_type((*path, name), each.type, known[name.lower()], kinds)
-        for name, each in children_of(own).items()
-        if name.lower() in known
+        name: declared_type((*path, name), type, in_table[name.lower()], kinds)
+        for name, type in child_types(export_type).items()
+        if name.lower() in in_table
     }
-    return _nested_type_name(stored, types)
+    return _nested_type_name(table_type, types)
 
 
 def type_name(type: pa.DataType) -> str | None:
@@ -61,37 +68,38 @@ def _nested_type_name(type: pa.DataType, children: dict[str, str | None]) -> str
     return f"{nested_kind(type)}<{', '.join(map(str, children.values()))}>"
 
 
-def may_hold(stored: pa.DataType, own: pa.DataType) -> bool:
+def may_hold(table_type: pa.DataType, export_type: pa.DataType) -> bool:
     """Returns whether values can be converted in both directions. The conversion rejects each one that would change."""
-    if type_name(stored) is None:
+    if type_name(table_type) is None:
         return False
-    if pa.types.is_timestamp(own):
-        return bool(own.tz and pa.types.is_timestamp(stored))
-    if own in _NUMBERS or pa.types.is_decimal(own):
-        return (stored in _NUMBERS or pa.types.is_decimal(stored)) and (own, stored) != (pa.float64(), pa.float32())
+    if pa.types.is_timestamp(export_type):
+        return bool(export_type.tz and pa.types.is_timestamp(table_type))
+    if _is_number(export_type):
+        return _is_number(table_type) and (export_type, table_type) != (pa.float64(), pa.float32())
     # A string is also the type of a field that was always null.
-    return bool(own == pa.string() or (own, stored) == (pa.binary(), pa.string()))
+    return bool(export_type == pa.string() or (export_type, table_type) == (pa.binary(), pa.string()))
 
 
-def with_stored_spelling(own: pa.DataType, earlier: pa.DataType | None, stored: pa.DataType) -> pa.DataType:
-    """Gives each new field the name of a stored one that differs only in case, which most readers ignore."""
-    if not nested_kind(own) or nested_kind(own) != nested_kind(stored):
-        return own
-    fields = children_of(own)
-    known = children_of(stored)
-    before = {} if earlier is None else children_of(earlier)
-    free = {name.lower(): name for name in known if name not in fields}
-    for name, each in fields.items():
-        spelling = name if name in known or name in before else free.get(name.lower(), name)
-        if spelling in known:
-            type = with_stored_spelling(each.type, before[name].type if name in before else None, known[spelling].type)
-            renamed = each if spelling == name else each.with_name(spelling)
-            fields[name] = renamed.with_type(type)
-    return with_children(own, fields)
+def _is_number(type: pa.DataType) -> bool:
+    return type in _NUMBERS or pa.types.is_decimal(type)
 
 
-def as_struct(schema: pa.Schema) -> pa.DataType:
-    return pa.struct(list(schema))
+def with_table_spelling(
+    export_type: pa.DataType, previous_type: pa.DataType | None, table_type: pa.DataType
+) -> pa.DataType:
+    """Renames a new field `userid` to `userId` if the table has that, because most readers ignore case."""
+    if not is_same_nesting(export_type, table_type):
+        return export_type
+    fields = children_of(export_type)
+    in_table = child_types(table_type)
+    previous = {} if previous_type is None else child_types(previous_type)
+    unused = {name.lower(): name for name in in_table if name not in fields}
+    for name, field in fields.items():
+        spelling = name if name in in_table or name in previous else unused.get(name.lower(), name)
+        if spelling in in_table:
+            renamed = field if spelling == name else field.with_name(spelling)
+            fields[name] = renamed.with_type(with_table_spelling(field.type, previous.get(name), in_table[spelling]))
+    return with_children(export_type, fields)
 
 
 def nested_kind(type: pa.DataType) -> str | None:
@@ -103,12 +111,21 @@ def nested_kind(type: pa.DataType) -> str | None:
     return "array" if pa.types.is_nested(type) else None
 
 
+def is_same_nesting(one: pa.DataType | None, other: pa.DataType) -> bool:
+    """Returns whether both are structs, both lists, or both maps."""
+    return one is not None and nested_kind(one) is not None and nested_kind(one) == nested_kind(other)
+
+
 def children_of(type: pa.DataType) -> dict[str, pa.Field]:
     if pa.types.is_struct(type):
         return {each.name: each for each in type}
     if pa.types.is_map(type):
         return {"key": type.key_field, "value": type.item_field}
     return {"element": type.value_field} if nested_kind(type) else {}
+
+
+def child_types(type: pa.DataType) -> dict[str, pa.DataType]:
+    return {name: field.type for name, field in children_of(type).items()}
 
 
 def with_children(type: pa.DataType, fields: dict[str, pa.Field]) -> pa.DataType:
@@ -143,10 +160,10 @@ def normalized(type: pa.DataType) -> pa.DataType:
     return pa.binary() if type == pa.large_binary() else type
 
 
-def has_required(stored: pa.Field) -> bool:
-    children = children_of(stored.type)
-    nested = [children["value"]] if pa.types.is_map(stored.type) else children.values()
-    return not stored.nullable or any(map(has_required, nested))
+def has_required(field: pa.Field) -> bool:
+    children = children_of(field.type)
+    nested = [children["value"]] if pa.types.is_map(field.type) else children.values()
+    return not field.nullable or any(map(has_required, nested))
 
 
 def leaves(type: pa.DataType, path: FieldPath = ()) -> Iterator[tuple[FieldPath, bytes | None]]:
@@ -155,4 +172,4 @@ def leaves(type: pa.DataType, path: FieldPath = ()) -> Iterator[tuple[FieldPath,
         if nested_kind(each.type):
             yield from leaves(each.type, (*path, name))
         else:
-            yield (*path, name), (each.metadata or {}).get(b"PARQUET:field_id")
+            yield (*path, name), (each.metadata or {}).get(FIELD_ID)

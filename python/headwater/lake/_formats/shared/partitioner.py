@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 from headwater._headwater import TableRows
 from headwater.errors import MisuseError
 from headwater.lake._formats.shared.nested_types import FieldPath, child_values, children_of, has_required
-from headwater.lake._formats.shared.partitioning import PartitionField, StoredPartitioning
+from headwater.lake._formats.shared.partition_fields import PartitionField, TablePartitioning
 from headwater.lake._formats.shared.schema import SharedSchema
 from headwater.lake._messages import warn
 from headwater.lake._state.partitioning import UNITS, FolderValue
@@ -22,7 +22,7 @@ from headwater.lake._tables.table import Partitioner
 
 
 class SharedPartitioner(Partitioner):
-    """Divides rows by the fields of a table. A key is the number of a field's value, which can have any type."""
+    """Groups rows by the partition fields. Their values can have any type, so each gets a number as its key."""
 
     def __init__(self, schema: SharedSchema, state: State, fields: Sequence[PartitionField]) -> None:
         # The key columns get random names, which cannot collide with the fields of a record.
@@ -30,7 +30,7 @@ class SharedPartitioner(Partitioner):
         self._table_name = schema.name
         self._fields = fields
         self._required = [each for each in schema.columns if has_required(each)]
-        self._place_of = StoredPartitioning(schema.columns, fields).place_finder(state)
+        self._place_of = TablePartitioning(schema.columns, fields).place_finder(state)
         # For each field, its values by their numbers, and the reverse.
         self._values: list[list[Any]] = [[] for _ in fields]
         self._numbers: list[dict[Any, int]] = [{} for _ in fields]
@@ -41,49 +41,50 @@ class SharedPartitioner(Partitioner):
         batch = pa.record_batch(rows)
         if self._required:
             self._check_required((), batch.to_struct_array(), pa.struct(self._required))
-        for at, by in enumerate(self._fields):
-            encoded = pc.dictionary_encode(self._source_values(batch, by), null_encoding="encode")
-            values = [None if each is None else by.transform(each) for each in encoded.dictionary.to_pylist()]
-            numbers = pa.array([self._number(at, value) for value in values], pa.int64())
-            batch = batch.append_column(self.key_columns[at], numbers.take(encoded.indices))
+        for index, field in enumerate(self._fields):
+            encoded = pc.dictionary_encode(self._source_values(batch, field), null_encoding="encode")
+            values = [None if each is None else field.transform(each) for each in encoded.dictionary.to_pylist()]
+            numbers = pa.array([self._number(index, value) for value in values], pa.int64())
+            batch = batch.append_column(self.key_columns[index], numbers.take(encoded.indices))
         return TableRows(batch)
 
     def place(self, keys: Sequence[FolderValue]) -> Place:
         return self._place_of(tuple(values[cast("int", key)] for values, key in zip(self._values, keys, strict=True)))
 
-    def _number(self, at: int, value: Any) -> int:
-        number = self._numbers[at].setdefault(value, len(self._values[at]))
-        if number == len(self._values[at]):
-            self._values[at].append(value)
+    def _number(self, index: int, value: Any) -> int:
+        number = self._numbers[index].setdefault(value, len(self._values[index]))
+        if number == len(self._values[index]):
+            self._values[index].append(value)
         return number
 
-    def _source_values(self, rows: pa.RecordBatch, by: PartitionField) -> pa.Array:
-        """Returns what `by.transform` takes for each row."""
-        if not by.source or by.source[0] not in rows.column_names:
-            if by.source:
+    def _source_values(self, rows: pa.RecordBatch, field: PartitionField) -> pa.Array:
+        """Returns what `field.transform` takes for each row."""
+        if not field.source or field.source[0] not in rows.column_names:
+            if field.source:
+                name = field.source[0]
                 warn(
-                    f"the table `{self._table_name}` is partitioned by `{by.source[0]}`, which is null in the new rows",
+                    f"the table `{self._table_name}` is partitioned by `{name}`, which is null in the new rows",
                     hint="`partition_by` fills such a column of dates in an empty table",
                     arguments={"partition_by": None},
                 )
             return pa.nulls(len(rows), pa.int64())
-        column = rows[by.source[0]]
-        for name in by.source[1:]:
+        column = rows[field.source[0]]
+        for name in field.source[1:]:
             column = child_values(column, name)
         if pa.types.is_timestamp(column.type):
             column = column.view(pa.timestamp("us"))
             # Round down to hours, which these transforms allow, because Python transforms each distinct value.
-            if by.kind in UNITS:
+            if field.kind in UNITS:
                 column = pc.floor_temporal(column, unit="hour")
         if pa.types.is_temporal(column.type) or pa.types.is_null(column.type):
             return column.cast(pa.int32() if column.type == pa.date32() else pa.int64())
         return column
 
-    def _check_required(self, path: FieldPath, values: pa.Array, stored: pa.DataType) -> None:
+    def _check_required(self, path: FieldPath, values: pa.Array, table_type: pa.DataType) -> None:
         values = values.drop_null()
         if not len(values):
             return
-        for name, each in children_of(stored).items():
+        for name, each in children_of(table_type).items():
             child = child_values(values, name)
             if child.null_count and not each.nullable:
                 column = ".".join((*path, name))

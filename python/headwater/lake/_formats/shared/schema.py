@@ -19,18 +19,16 @@ import pyarrow as pa
 
 from headwater._headwater import TableColumns
 from headwater.errors import MisuseError
-from headwater.lake._formats.shared.arrow import table_schema
-from headwater.lake._formats.shared.layout import Layout, TypeFitter, lost_column_error
 from headwater.lake._formats.shared.nested_types import (
     FieldPath,
-    as_struct,
     declared_type,
     normalized,
-    with_stored_spelling,
+    with_table_spelling,
 )
-from headwater.lake._formats.shared.partitioning import PartitionField, StoredPartitioning
+from headwater.lake._formats.shared.partition_fields import PartitionField, TablePartitioning
+from headwater.lake._formats.shared.schema_change import SchemaChange, TypeFitter, lost_column_error
 from headwater.lake._state.state import Schema, State
-from headwater.lake._tables.schema import TableSchema
+from headwater.lake._tables.table import TableSchema
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -38,9 +36,9 @@ class SharedSchema(TableSchema):
     # The name of the table, for messages.
     name: str
     columns: pa.Schema
-    partitioning: StoredPartitioning
+    partitioning: TablePartitioning
     # The state whose columns the export has added to the table. Unlike `state`, it can precede the first commit.
-    last_state: State | None
+    applied_state: State | None
 
     @classmethod
     def of(
@@ -50,24 +48,24 @@ class SharedSchema(TableSchema):
         partition_fields: Sequence[PartitionField] = (),
         state: State | None = None,
         *,
-        is_planned: bool = False,
+        has_commit: bool = True,
     ) -> Self:
-        """`state` is the stored one, and `is_planned` says that it has no commit yet."""
-        stored = pa.schema(columns)
-        committed = _reconciled(state, stored) if state and not is_planned else None
+        """Takes what the metadata of a table has. In a catalog, it can have a state before the first commit."""
+        table_columns = pa.schema(columns)
+        committed = _after_foreign_changes(state, table_columns) if state and has_commit else None
         return cls(
             committed,
             name=name,
-            columns=stored,
-            partitioning=StoredPartitioning(stored, partition_fields),
-            last_state=committed or state,
+            columns=table_columns,
+            partitioning=TablePartitioning(table_columns, partition_fields),
+            applied_state=committed or state,
         )
 
     def has_other_type(self, column: str) -> bool:
         if self.state is None or column not in self.state.columns.names:
             return False
-        own = pa.schema(self.state.columns.with_plain_types()).field(column).type
-        return bool(normalized(own) != normalized(self.columns.field(column).type))
+        export_type = record_type(self.state).field(column).type
+        return bool(normalized(export_type) != normalized(self.columns.field(column).type))
 
     def column_names(self) -> list[str]:
         return list(self.columns.names)
@@ -77,14 +75,13 @@ class SharedSchema(TableSchema):
         absent = [name for name in state.schema.lost_columns if name not in self.columns.names]
         if lost := [name for name in absent if name.lower() in names]:
             raise lost_column_error(self.name, (lost[0],))
-        own = as_struct(pa.schema(state.columns.with_plain_types()))
-        earlier = as_struct(pa.schema(self.state.columns.with_plain_types())) if self.state else None
-        state = with_names(state, own, with_stored_spelling(own, earlier, as_struct(self.columns)))
+        previous_type = record_type(self.state) if self.state else None
+        state = with_names(state, with_table_spelling(record_type(state), previous_type, pa.struct(self.columns)))
         return state if self.state or not self.partitioning.fields else self._with_partitioning(state)
 
     def _with_partitioning(self, state: State) -> State:
-        """Returns the first state of a table that already has a partitioning."""
-        planned = self.last_state.partitioning if self.last_state else None
+        """Fits the `partition_by` of a first commit into the partitioning that the table already has."""
+        planned = self.applied_state.partitioning if self.applied_state else None
         if planned and planned.levels and str(planned) != str(state.partitioning):
             raise MisuseError(
                 f"an unfinished export has partitioned the table `{self.name}` by `{planned}`",
@@ -104,38 +101,40 @@ class SharedSchema(TableSchema):
         return replace(state, partitioning=replace(state.partitioning, levels=tuple(levels)))
 
     def declared_types(self, state: State) -> dict[str, str]:
-        known = self.last_state.columns.names if self.last_state else []
-        return _types(state.schema, self.columns, {*state.columns.names} - {*known})
+        known = self.applied_state.columns.names if self.applied_state else []
+        return _declared_types(state.schema, self.columns, {*state.columns.names} - {*known})
 
     def retyped(self, state: State) -> list[str]:
-        return sorted(self.layout(state).retyped)
+        return sorted(self.change_for(state).retyped)
 
     def has_periods(self, state: State) -> bool:
         level = state.partitioning.time_level
         return level is not None and self.partitioning.field_of(state, level) is not None
 
-    def layout(self, state: State) -> Layout:
-        own = table_schema(state)
+    def change_for(self, state: State) -> SchemaChange:
+        """Returns what a commit of `state` does to the columns of the table."""
+        columns = table_schema(state)
         is_partitioning_chosen = bool(self.state or self.partitioning.fields)
         if is_partitioning_chosen:
-            lacking = set(state.partitioning.added_columns) - set(self.columns.names)
-            own = pa.schema([each for each in own if each.name not in lacking])
-        earlier = table_schema(self.last_state) if self.last_state else pa.schema([])
+            # A table that is partitioned by `day(time)` needs no column for the day.
+            unneeded = set(state.partitioning.added_columns) - set(self.columns.names)
+            columns = pa.schema([each for each in columns if each.name not in unneeded])
+        previous = table_schema(self.applied_state) if self.applied_state else pa.schema([])
         fitter = TypeFitter(self.name, has_commit=self.state is not None)
-        written = fitter.type_to_write((), as_struct(own), as_struct(earlier), as_struct(self.columns))
+        fitted = fitter.fit((), pa.struct(columns), pa.struct(previous), pa.struct(self.columns))
         sources = {each.source for each in self.partitioning.fields}
-        layout = Layout(
-            columns=pa.schema(list(written)),
-            retyped=fitter.retyped,
-            dropped=fitter.dropped - sources,
-            has_own_order=earlier.names == self.columns.names,
+        change = SchemaChange(
+            columns=pa.schema(list(fitted.type)),
+            retyped=fitted.retyped,
+            dropped=fitted.dropped - sources,
+            has_own_order=previous.names == self.columns.names,
             new_partitioning=[] if is_partitioning_chosen else state.folder_columns,
         )
-        self.check_not_retyped(layout, sources)
-        return layout
+        self.check_not_retyped(change, sources)
+        return change
 
-    def check_not_retyped(self, layout: Layout, sources: Iterable[FieldPath]) -> None:
-        if names := layout.retyped & {path[0] for path in sources}:
+    def check_not_retyped(self, change: SchemaChange, sources: Iterable[FieldPath]) -> None:
+        if names := change.retyped & {path[0] for path in sources}:
             raise MisuseError(
                 f"column `{min(names)}` cannot get another type, because the table `{self.name}` is partitioned by it",
                 hint='name its type in `value_schema`, and keep values that do not fit with `bad_rows="column"`',
@@ -143,10 +142,20 @@ class SharedSchema(TableSchema):
             )
 
 
-def _reconciled(state: State, stored: pa.Schema) -> State:
+def table_schema(state: State) -> pa.Schema:
+    """Returns the columns including those for folders. Neither format has a type for JSON text."""
+    return pa.schema(state.all_columns.with_plain_types())
+
+
+def record_type(state: State) -> pa.DataType:
+    """Returns the columns as one struct, without those for folders."""
+    return pa.struct(pa.schema(state.columns.with_plain_types()))
+
+
+def _after_foreign_changes(state: State, table_columns: pa.Schema) -> State:
     """Returns a state without the columns that the table has lost, and with its current types for declared ones."""
     schema = state.schema
-    if lost := [name for name in schema.columns.names if name not in stored.names]:
+    if lost := [name for name in schema.columns.names if name not in table_columns.names]:
         pairs = zip(schema.fields.names, schema.columns.names, strict=True)
         names = [name for name, column in pairs if column in lost]
         schema = replace(
@@ -157,7 +166,7 @@ def _reconciled(state: State, stored: pa.Schema) -> State:
             declared_types={name: type for name, type in schema.declared_types.items() if name not in names},
         )
     if schema.declared_types:
-        current = _types(schema, stored, schema.columns.names)
+        current = _declared_types(schema, table_columns, schema.columns.names)
         # The export may have added fields to a struct, and their types must stay open.
         declared = {
             name: old if "..." in old else current.get(name, old) for name, old in schema.declared_types.items()
@@ -166,24 +175,24 @@ def _reconciled(state: State, stored: pa.Schema) -> State:
     return replace(state, schema=schema)
 
 
-def _types(schema: Schema, stored: pa.Schema, columns: Iterable[str]) -> dict[str, str]:
+def _declared_types(schema: Schema, table_columns: pa.Schema, columns: Iterable[str]) -> dict[str, str]:
     """Returns the types that the table has for some columns, by the names that they have in the records."""
-    wanted = {*columns} & {*stored.names}
+    wanted = {*columns} & {*table_columns.names}
     if not wanted:
         return {}
     kinds = schema.fields.types()
     pairs = zip(pa.schema(schema.fields.with_plain_types()), schema.columns.names, strict=True)
     found = {
-        own.name: declared_type((own.name,), own.type, stored.field(name).type, kinds)
-        for own, name in pairs
+        field.name: declared_type((field.name,), field.type, table_columns.field(name).type, kinds)
+        for field, name in pairs
         if name in wanted
     }
     return {name: type for name, type in found.items() if type}
 
 
-def with_names(state: State, own: pa.DataType, named: pa.DataType) -> State:
-    """Gives the columns of a state, whose type is `own`, the names in `named`."""
-    if named == own:
+def with_names(state: State, named: pa.DataType) -> State:
+    """Renames the columns of a state. `named` is its `record_type` with other names."""
+    if named == record_type(state):
         return state
     columns = state.fields.distinct(TableColumns(pa.schema(list(named))))
     return state.with_schema(columns=columns, original_columns=state.fields)

@@ -8,9 +8,8 @@ from contextlib import suppress
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from headwater.lake._formats.shared.arrow import table_schema
-from headwater.lake._formats.shared.nested_types import as_struct, leaves
-from headwater.lake._formats.shared.schema import SharedSchema
+from headwater.lake._formats.shared.nested_types import leaves
+from headwater.lake._formats.shared.schema import SharedSchema, table_schema
 from headwater.lake._messages import listed
 from headwater.lake._tables.files import DataFile, Storage
 from headwater.lake._tables.table import Table
@@ -24,8 +23,8 @@ class SharedTable(Table):
     def schema(self) -> SharedSchema: ...
 
     def why_not_replaceable(self, file: DataFile) -> str | None:
-        if file.obstacle:
-            return file.obstacle.reason
+        if file.restriction:
+            return file.restriction.reason
         if not (self._foreign and self._foreign.applies_to(self.schema)):
             self._foreign = _ForeignValues(self.schema)
         columns = self._foreign.columns_in(file, self.storage)
@@ -54,19 +53,20 @@ class _ForeignValues:
         return self._known.get(file.path, "")
 
     def _search(self, footer: pq.FileMetaData) -> str:
-        own = {path for path, _ in leaves(as_struct(table_schema(self._state)))}
-        stored = dict(leaves(as_struct(self._columns)))
+        exported = {path for path, _ in leaves(pa.struct(table_schema(self._state)))}
+        ids = dict(leaves(pa.struct(self._columns)))
         added = self._state.partitioning.added_columns
-        by_id = {id: path for path, id in stored.items() if id}
+        by_id = {id: path for path, id in ids.items() if id}
         found = []
-        for at, (path, id) in enumerate(leaves(as_struct(footer.schema.to_arrow_schema()))):
+        for index, (path, id) in enumerate(leaves(pa.struct(footer.schema.to_arrow_schema()))):
             # Iceberg finds a field by its id, and Delta by its path.
-            by_path = path if path in stored else None
+            by_path = path if path in ids else None
             in_table = by_id.get(id) if id and by_id else by_path
-            expected = path if path in own else None
+            # A copy is exact if the table and the export take this column of the file for the same field, or for none.
+            expected = path if path in exported else None
             if in_table == expected or (in_table is None and path[0] in added):
                 continue
-            chunks = (footer.row_group(group).column(at) for group in range(footer.num_row_groups))
+            chunks = (footer.row_group(group).column(index) for group in range(footer.num_row_groups))
             if not all(chunk.is_stats_set and chunk.statistics.null_count == chunk.num_values for chunk in chunks):
                 found.append(".".join(in_table or path))
         return listed(found)
