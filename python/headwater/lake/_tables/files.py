@@ -13,12 +13,12 @@ from headwater.lake._state.partitioning import Folder
 
 
 class Place(NamedTuple):
-    """What all rows of a file have in common. Only files of the same place can be merged.
+    """The partition of the table that a file belongs to. Only files of the same place can be merged.
 
     The two parts differ because the owner of an Iceberg or Delta table can partition it by more than `partition_by`.
     """
 
-    # The exact value for each level of `partition_by`. None leaves it to the file: null, unless it has the column.
+    # The exact value for each level of `partition_by`. With None, the file has the column, or it is null.
     folder: Folder = ()
     # The values that Iceberg or Delta records for the file. Only that format interprets them.
     partition: tuple[Any, ...] = ()

@@ -75,7 +75,7 @@ class TableSchema:
 
 
 class Partitioner:
-    """Decides the place of rows. This one takes the values of some columns as their folder."""
+    """Decides which rows may share a file. By default, the values of `key_columns` are their folder."""
 
     def __init__(self, key_columns: list[str]) -> None:
         # Rows have the same place if they are equal in these columns. Without any, the table is not partitioned.
@@ -114,7 +114,7 @@ class Transaction(ABC):
 
 
 class Table(ABC):
-    """A table, which may not exist yet. It answers for the version that `refresh` has loaded."""
+    """A table, which may not exist yet. Its methods describe the version that `refresh` has loaded."""
 
     format: ClassVar[Format]
     # Whether readers take the files and the columns from the table's metadata. Otherwise they take whatever its
@@ -144,7 +144,7 @@ class Table(ABC):
 
     @property
     def gap(self) -> str | None:
-        """Says why the table may lack rows from before its offsets. The next commit clears it."""
+        """Why the table may lack rows below its offsets, as after a rollback. The next commit clears it."""
         return None
 
     def check_no_gap(self) -> None:
@@ -201,7 +201,7 @@ class Table(ABC):
 
     def why_not_replaceable(self, file: DataFile) -> str | None:
         """Returns why a file cannot be replaced without changing what other programs have written."""
-        return file.restriction.reason if file.restriction else None
+        return None
 
     # Changes
 

@@ -79,7 +79,10 @@ def _purged_files(log: DeltaLog, version: Version, remaining: Remaining) -> dict
 
 
 def _purged(action: Action, version: Version, remaining: Remaining) -> Action | None:
-    """Returns None to drop the action. In a checkpoint, it has a key for every kind, and maps are lists of pairs."""
+    """Returns an action without the traces of erased rows; None to drop it.
+
+    An action from a checkpoint has a key for every kind, and its maps are lists of pairs.
+    """
     kind = next((kind for kind, content in action.items() if content), None)
     if kind is None:
         return action

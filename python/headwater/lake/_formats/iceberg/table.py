@@ -10,7 +10,7 @@ from headwater.lake._formats.iceberg.backend import Backend
 from headwater.lake._formats.iceberg.snapshots import delete_unused_files, recent_snapshots
 from headwater.lake._formats.iceberg.transaction import IcebergTransaction
 from headwater.lake._formats.iceberg.updates import schema_removal, snapshot_removal
-from headwater.lake._formats.iceberg.version import IcebergSchema, Version, list_files, read_version
+from headwater.lake._formats.iceberg.version import list_files, read_version
 from headwater.lake._formats.shared import STATE_PROPERTY
 from headwater.lake._formats.shared.schema import SharedSchema
 from headwater.lake._formats.shared.table import SharedTable
@@ -28,14 +28,14 @@ class IcebergTable(SharedTable):
         self.name = backend.name
         self.scratch = backend.scratch
         self._backend = backend
-        self._version = Version(None, IcebergSchema.of(self.name))
+        self._version = read_version(self.name, None)
 
     def refresh(self) -> None:
         self._use(self._backend.load())
 
     def _use(self, table: PyIcebergTable | None) -> None:
         with self._backend.errors():
-            self._version = read_version(self.name, table) if table else Version(None, IcebergSchema.of(self.name))
+            self._version = read_version(self.name, table)
 
     @property
     def _loaded(self) -> PyIcebergTable:

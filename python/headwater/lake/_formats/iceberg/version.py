@@ -47,13 +47,17 @@ class Version:
     gap: str | None = None
 
 
-def read_version(name: str, table: PyIcebergTable) -> Version:
+def read_version(name: str, table: PyIcebergTable | None) -> Version:
+    if table is None:
+        return Version(None, IcebergSchema.of(name))
+
     def schema(state: State | None, *, has_commit: bool = True) -> IcebergSchema:
         fields = partition_fields(table.spec(), table.schema())
         return IcebergSchema.of(name, table.schema().as_arrow(), fields, state, has_commit=has_commit)
 
     snapshots = history(table.metadata, table.current_snapshot())
     positions = (snapshot.summary[POSITION_PROPERTY] for snapshot in snapshots if snapshot.summary)
+    # The position of our last commit among the ancestors of the current snapshot; None if those have expired.
     in_history = next(filter(None, positions), None)
     if not (in_history or POSITION_PROPERTY in table.properties or count_rows(table)):
         planned = table.properties.get(STATE_PROPERTY)
@@ -104,7 +108,7 @@ def list_files(table: PyIcebergTable, schema: SharedSchema) -> list[DataFile]:
     unwritable = specs_without_source(table.metadata)
     files = []
     for path, stored in data.items():
-        place = place_finders[stored.spec_id](tuple(stored.partition[at] for at in range(len(stored.partition))))
+        place = place_finders[stored.spec_id](tuple(stored.partition[i] for i in range(len(stored.partition))))
         if stored.spec_id != table.metadata.default_spec_id:
             # A file of an earlier partitioning must not be merged with a current one that has the same values.
             place = place._replace(partition=(*place.partition, f"spec {stored.spec_id}"))

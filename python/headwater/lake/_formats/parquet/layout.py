@@ -25,10 +25,10 @@ class DirectorySchema(TableSchema):
         # DuckDB and Spark read the folders of a boolean as text. So these get a copy, and the files keep the field.
         types = state.fields.types()
         levels = list(state.partitioning.levels)
-        for at, level in enumerate(levels):
+        for index, level in enumerate(levels):
             if types.get((level.source,)) == "boolean" and not level.added_column:
                 column = free_folder_column(f"{level.source}_folder", state.all_columns.names)
-                levels[at] = replace(level, added_column=column)
+                levels[index] = replace(level, added_column=column)
         return replace(state, partitioning=replace(state.partitioning, levels=tuple(levels)))
 
 

@@ -26,7 +26,7 @@ _OUTSIDE_TABLE = re.compile(r"^/|[\\:]|(^|/)\.[. ]*(/|$)")
 
 @dataclass(frozen=True)
 class Manifest:
-    """The files after a commit, and what remains to be done for it. The defaults precede the first commit."""
+    """The files after a commit, and how to publish them. The defaults describe a table without a commit."""
 
     state: State
     # The number of the commit.

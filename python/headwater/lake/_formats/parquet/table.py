@@ -153,8 +153,8 @@ class _DirectoryTransaction(Transaction):
         self.partitioner = Partitioner(state.folder_columns)
 
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
-        for at, column in enumerate(state.folder_columns):
-            if any(file.folder[at] == "" for file in files):
+        for index, column in enumerate(state.folder_columns):
+            if any(file.folder[index] == "" for file in files):
                 check_empty_text(state, column)
         self._table.commit(state, files, removed)
 
