@@ -359,6 +359,43 @@ def test_a_copy_under_another_name_stops_the_table(
     assert directory.export(**{option: rule}, keep=copy).records == len(records)
 
 
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+def test_dropping_a_stored_field_stops_at_its_stored_copy(local: Lake) -> None:
+    local.send([{"phone": PHONE, "login": PHONE, "n": 1}])
+    local.export()
+    with pytest.raises(MisuseError, match="`login` repeats"):
+        local.export(drop="phone")
+    local.export(drop=["phone", "login"])
+    lake.erase(local.to, filter="n = 0", purge=True)
+    assert PHONE.encode() not in stored_bytes(local.to)
+
+
+@pytest.mark.parametrize("schema", [None, "phone string, sms map<string, boolean>"])
+def test_a_json_key_that_repeats_a_dropped_field_stops_the_table(directory: Lake, schema: str | None) -> None:
+    directory.send([{"phone": "+47 555 99 876"}])
+    directory.export(drop="phone", value_schema=schema)
+    directory.send([{"phone": PHONE, "sms": {PHONE: True}}])
+    with pytest.raises(MisuseError, match=r"`sms` .*a dropped or hashed field"):
+        directory.export()
+    assert PHONE.encode() not in stored_bytes(directory.to)
+    assert directory.export(drop="sms").records == 1
+    assert PHONE.encode() not in stored_bytes(directory.to)
+
+
+@pytest.mark.parametrize("filter", [None, "n > 0"])
+def test_the_hints_for_an_undecodable_record_offer_what_works(directory: Lake, filter: str | None) -> None:
+    directory.send([{"phone": PHONE, "n": 1}])
+    directory.export(drop="phone", filter=filter)
+    with headwater.Producer(directory.target) as producer:
+        producer.produce(directory.topic, b"garbage")
+    with pytest.raises(CorruptRecordError, match="`dead_letters`") as stop:
+        directory.export()
+    assert "retype" not in stop.value.hint
+    with pytest.raises(CorruptRecordError) as stop:
+        headwater.scan(directory.topic, directory.target, lake=directory.to).to_arrow()
+    assert "dead_letters" not in stop.value.hint
+
+
 def test_a_later_copy_of_a_part_of_a_dropped_object(directory: Lake) -> None:
     directory.send([{"user": {"phone": PHONE}}])
     directory.export(drop="user")

@@ -29,6 +29,7 @@ from headwater.lake._state.state import State
 from headwater.lake._tables.commit import Commit, committing
 from headwater.lake._tables.files import DataFile
 from headwater.lake._tables.folders import check_levels
+from headwater.lake._tables.stored_rows import Readers
 from headwater.lake._tables.table import Table
 
 
@@ -92,6 +93,8 @@ class Writer:
     def _check_commit(self, feed: Feed, table: Table, records: ExportPlan, before: State, after: State) -> None:
         """Stops a commit that the table cannot take, and warns of what the user may not expect."""
         check_columns(table.state, after)
+        if table.state and _dropped_fields(before, after):
+            _check_no_stored_copies(table, before, after)
         if not self._send_dead_letters:
             check_fits(records, after)
         check_levels(after, is_new=table.state is None)
@@ -176,6 +179,17 @@ def _dropped_fields(before: State, after: State) -> list[str]:
     """Returns the rules that remove stored fields."""
     rules = sorted(after.reading.rules.dropped)
     return [rule for rule in rules if any(covers(rule, path) for path in field_paths(before.fields))]
+
+
+def _check_no_stored_copies(table: Table, before: State, after: State) -> None:
+    """Gives the stored rows the check that new records get, because a copy would outlive the dropped field."""
+    # Only rules need pyarrow.
+    from headwater.lake._rules.copies import check_no_copies
+
+    for file in table.files():
+        with Readers(table) as readers:
+            for rows in readers.fields(file, before):
+                check_no_copies(rows, after)
 
 
 def _outdated_files(table: Table, before: State, after: State, changed: list[str]) -> list[DataFile]:

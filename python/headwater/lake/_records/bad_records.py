@@ -66,14 +66,10 @@ def check_fits(records: ExportPlan, state: State) -> None:
 
 def first_misfit(records: ExportPlan, state: State) -> str | None:
     """Describes the first value that does not fit its column, unless the user has accepted such values."""
-    reading = state.reading
-    if reading.bad_rows is not Unchosen.BAD_ROWS:
+    if state.reading.bad_rows is not Unchosen.BAD_ROWS:
         return None
-    # Inference does not look at the fields with chosen types.
-    has_chosen_types = reading.value_schema or reading.key_schema or state.schema.declared_types
-    may_have_misfits = has_chosen_types or (records.inference and records.inference.misfits)
     # Without these columns, the decoder itself stops at a bad record.
-    if not (may_have_misfits and {*ERROR_COLUMNS} & {*TableColumns(records).names}):
+    if not (_may_have_misfits(records, state) and {*ERROR_COLUMNS} & {*TableColumns(records).names}):
         return None
     with fetching(records):
         for rows in records.batches(with_records=True):
@@ -83,11 +79,17 @@ def first_misfit(records: ExportPlan, state: State) -> str | None:
     return None
 
 
+def _may_have_misfits(records: ExportPlan, state: State) -> bool:
+    # Inference does not look at the fields with chosen types.
+    has_chosen_types = state.reading.value_schema or state.reading.key_schema or state.schema.declared_types
+    return bool(has_chosen_types or (records.inference and records.inference.misfits))
+
+
 @contextmanager
 def naming_choices(records: ExportPlan, state: State) -> Iterator[None]:
     """Adds the choices of an export to the error with which the decoder stops at a bad record."""
     try:
-        with naming_filter_choices(state):
+        with naming_filter_choices(state, Destination.TABLE):
             yield
     except CorruptRecordError as error:
         # No option helps with a damaged batch. Errors of the current state and of the filter already have their hints.
@@ -100,23 +102,30 @@ def naming_choices(records: ExportPlan, state: State) -> Iterator[None]:
 
 
 @contextmanager
-def naming_filter_choices(state: State) -> Iterator[None]:
-    """Adds the choices of an export to the error about a value that its filter cannot read."""
+def naming_filter_choices(state: State, destination: Destination) -> Iterator[None]:
+    """Adds the choices of an export or a query to the error about a value that its filter cannot read."""
     try:
         yield
     except CorruptRecordError as error:
         if "filter" not in error.arguments:
             raise
-        choices = ["`dead_letters` sends such records to a topic"] if state.reading.has_fields else []
-        if not state.reading.leaves_out_fields:
-            choices.append('`bad_rows="column"` stores the record, although it may not match')
+        choices = []
+        if destination is Destination.QUERY:
+            choices.append('`bad_rows="column"` returns a row for the record, although it may not match')
+        else:
+            if state.reading.has_fields:
+                choices.append("`dead_letters` sends such records to a topic")
+            if not state.reading.leaves_out_fields:
+                choices.append('`bad_rows="column"` stores the record, although it may not match')
         hint = "; ".join([*choices, f"for a new table: {error.hint}"])
         raise CorruptRecordError(error.message, error.code, hint=hint, arguments=error.arguments | _ARGUMENTS) from None
 
 
 def _error(problem: str, records: ExportPlan, state: State) -> CorruptRecordError:
     """Returns the error for a bad record. Its hint offers another type, dead letters, and a row of nulls."""
-    change = type_change_hint(records.inference.misfits if records.inference else [], state)
+    choices = ["`dead_letters` sends such records to a topic"]
+    if _may_have_misfits(records, state):
+        choices.insert(0, type_change_hint(records.inference.misfits if records.inference else [], state))
     keep = '`bad_rows="column"` stores null, and keeps the record in `__value_raw`'
     if state.reading.leaves_out_fields:
         # The quoted value may be an object with fields that the table leaves out.
@@ -125,7 +134,7 @@ def _error(problem: str, records: ExportPlan, state: State) -> CorruptRecordErro
             '`bad_rows="column"` needs `__value_raw` or `__key_raw` in `columns`, which store the fields that you have '
             "left out"
         )
-    hint = f"{change}; `dead_letters` sends such records to a topic" + ("" if state.reading.rules else f"; {keep}")
+    hint = "; ".join(choices if state.reading.rules else [*choices, keep])
     if records.inference and records.inference.has_data_keys:
         hint += _DATA_KEYS_HINT
     return CorruptRecordError(problem, hint=hint, arguments=_ARGUMENTS)

@@ -104,7 +104,7 @@ class Feed:
         has_dead_letters = self.bad_records is Destination.DEAD_LETTERS
         advances = state.offsets | ends_of(records) != state.offsets
         inferring = waiting("the inference of the columns, which reads all new records", after=6 * SLOW_SECONDS)
-        with inferring, naming_filter_choices(state):
+        with inferring, naming_filter_choices(state, self.bad_records):
             records = with_ordering_columns(records, state)
             if not has_dead_letters:
                 # Decode while inferring. Dead letters could not use these rows, because they need the raw records.

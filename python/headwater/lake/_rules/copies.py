@@ -17,7 +17,7 @@ from headwater._sources.names import DECODED
 from headwater.lake._rules.checks import rule_error
 from headwater.lake._rules.fields import Field, walk
 from headwater.lake._rules.hashes import as_bytes, has_one_spelling
-from headwater.lake._state.rules import ADDRESS, field_paths
+from headwater.lake._state.rules import ADDRESS, field_names, field_paths
 from headwater.lake._state.state import State
 
 # At least 7 characters with a digit, a space or an `@`, and no date. It fits phone numbers, full names and long ids.
@@ -35,13 +35,29 @@ def check_no_copies(rows: TableRows, state: State) -> None:
     # An offset can equal an id, and `checks.py` asks about the key and the headers.
     stored = field_paths(state.fields) - {*DECODED}
     unruled = [field for field in fields if field.path in stored and not rules.applies_to(field.path)]
+    private = _comparable([field for field in fields if rules.removes(field.path)])
+    # Before the other errors, which would quote such a name.
+    _check_names(private, state)
     # An email address needs no comparison, so it is also found in another record, or inside a text.
     has_mail_rule = any("mail" in rule.casefold() for rule in rules.paths)
     if has_mail_rule and (with_address := next(filter(_has_address, unruled), None)):
         raise rule_error(f"the records also have email addresses in `{with_address.path}`")
-    removed = [field for field in fields if rules.removes(field.path)]
-    if (path := next(_copies(_comparable(removed), _comparable(unruled)), None)) is not None:
+    map_keys = [field.entries()[0] for field in unruled if pa.types.is_map(field.values.type)]
+    if (path := next(_copies(private, _comparable(unruled + map_keys)), None)) is not None:
         raise rule_error(f"`{path}` repeats a dropped or hashed field of its record")
+
+
+def _check_names(private: list[Field], state: State) -> None:
+    """A JSON key becomes the name of a field, so it must not be a removed value either."""
+    for names, _ in field_names(state.fields):
+        name = names[-1].encode()
+        if not _is_distinctive(name) or state.reading.rules.applies_to(".".join(names)):
+            continue
+        if any(pc.equal(field.values, name).true_count for field in private):
+            problem = "has a JSON key that repeats a dropped or hashed field"
+            if parent := ".".join(names[:-1]):
+                raise rule_error(f"`{parent}` {problem}")
+            raise rule_error(f"a record {problem}", "export to a new table with the other fields in `columns`")
 
 
 def _has_address(field: Field) -> bool:
@@ -91,4 +107,8 @@ def _is_copy(values: pa.Array, is_repeated: pa.BooleanArray) -> bool:
     repeated = values.filter(is_repeated).unique()
     if len(repeated) >= _VALUES_MIN and len(repeated) > 2 * len(values.filter(pc.invert(is_repeated)).unique()):
         return True
-    return any(_DISTINCTIVE.match(value) and len(set(value)) >= _CHARACTERS_MIN for value in repeated.to_pylist())
+    return any(map(_is_distinctive, repeated.to_pylist()))
+
+
+def _is_distinctive(value: bytes) -> bool:
+    return bool(_DISTINCTIVE.match(value)) and len(set(value)) >= _CHARACTERS_MIN
