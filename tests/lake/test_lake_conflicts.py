@@ -48,5 +48,5 @@ def test_one_commit_rewrites_a_file_and_removes_another(iceberg: Lake) -> None:
     rewritten, removed = table.files()
     with committing(table, state, Encoding(1)) as commit:
         commit.rewrite([rewritten])
-        commit.removed.append(removed)
+        commit.remove([removed])
     assert len(iceberg.column()) == 2

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -78,6 +78,11 @@ class Progress:
             rows = [(name, each.records, each.lag, each.error or each.state) for name, each in self.topics.items()]
             return html.table(title, ["topic", "records", "lag", "state"], rows, note)
         return html.table(title, ["partition", "end offset"], sorted(self.end_offsets.items()), note)
+
+
+def total_lag(offsets: Mapping[int, int], ends: Mapping[int, int]) -> int:
+    """Returns how far the partitions of `offsets` are behind `ends`. One that is ahead counts as 0."""
+    return sum(max(ends.get(partition, 0) - offset, 0) for partition, offset in offsets.items())
 
 
 def total(parts: Sequence[Progress]) -> Progress:

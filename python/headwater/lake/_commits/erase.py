@@ -3,7 +3,8 @@
 The files with such rows are written again without them, and the offsets stay. That can take longer than the time
 between two commits of an export, so the new files are committed on top of whatever it has appended meanwhile.
 
-A key in JSON becomes the name of a field, so an email address that only the deleted rows have used goes with them.
+JSON keys become field names, so the table's schema can contain an email address. Such a field is dropped in the same
+commit if only the deleted rows had a value in it.
 """
 
 from __future__ import annotations
@@ -96,7 +97,7 @@ def erase(
             else:
                 prune(opened)
                 found = _erase_and_purge(opened, eraser) if purge else eraser.erase()
-                eraser.check_forgotten()
+                eraser.check_address_is_gone()
             has_history = opened.lists_files and (dry_run or not purge)
             return Erasure(sum(found.values()), len(found), has_history, may_have_orphans=catalog is not None)
 
@@ -104,7 +105,8 @@ def erase(
 
 
 def _erase_and_purge(table: Table, eraser: _Eraser) -> dict[DataFile, int]:
-    # A file that no version lists is left from a crash, or belongs to a commit that must fail after ours.
+    # List the files before committing. Those that no version lists afterwards are either left from a crash, or belong
+    # to another writer's commit, which ours has made fail. So they are safe to delete.
     stored = table.storage.own_paths()
     found = eraser.erase(always_commits=True)
     change_newest(table, table.delete_history)
@@ -113,17 +115,21 @@ def _erase_and_purge(table: Table, eraser: _Eraser) -> dict[DataFile, int]:
 
 
 class _Found(NamedTuple):
-    # The files that have matching rows, and how many.
+    """What an erasure must change in one version of the table."""
+
+    # The number of matching rows in each file that has any.
     rows: dict[DataFile, int]
-    # The `address_fields` in which no other row has a value.
+    # The fields to drop: those named after an email address in which no remaining row has a value.
     fields: set[tuple[str, ...]]
-    # The files that must be written again.
+    # The files to write again. Dropping a field needs all of them.
     files: list[DataFile]
 
 
 class _Searched(NamedTuple):
+    """What one file has."""
+
     rows: int
-    # The `address_fields` in which its other rows have values.
+    # The fields named after an email address in which its remaining rows have values.
     used_fields: set[str]
 
 
@@ -131,7 +137,7 @@ class _Eraser:
     def __init__(self, table: Table, filter: str) -> None:
         self._table = table
         self._filter = filter
-        # Another attempt only reads the new files.
+        # Files never change, so each is only searched once.
         self._searched: dict[DataFile, _Searched] = {}
 
     @property
@@ -166,13 +172,13 @@ class _Eraser:
         used: set[str] = set()
         with Readers(self._table) as readers:
             for rows in readers.fields(file, self._state, {*matcher.columns, *columns_with_addresses}):
-                others = matcher.others(rows)
+                others = matcher.without_matches(rows)
                 count += len(rows) - len(others)
                 if columns_with_addresses:
                     used |= fields_with_values(others)
         return _Searched(count, used)
 
-    def check_forgotten(self) -> None:
+    def check_address_is_gone(self) -> None:
         """Raises a `MisuseError` if the metadata of the table still has the email address of the filter."""
         from headwater.lake._commits.matching import address_of
 
@@ -189,9 +195,10 @@ class _Eraser:
             raise MisuseError(problem, hint="export to a new table without it")
 
     def erase(self, *, always_commits: bool = False) -> dict[DataFile, int]:
-        """Deletes the matching rows.
+        """Deletes the matching rows, and returns their number in each file.
 
-        A version describes the files that it has removed, with their folders and statistics. An empty commit ends that.
+        The metadata of a version still has the folder names and statistics of the files that it has removed. An empty
+        commit after it makes the newest version free of them.
         """
         found = change_newest(self._table, self._commit)
         if always_commits or self._has_emptied_folder(found):
@@ -213,30 +220,37 @@ class _Eraser:
         if not found.files:
             return found.rows
         table.check_no_gap()
-        columns = self._state.columns
-        fields = found.fields
-        with committing(table, without_fields(self._state, fields), Encoding(1)) as commit:
-            while True:
-                done = {*commit.removed}
-                new = [file for file in found.files if file not in done]
-                commit.removed += new
-                commit.append(self._remaining(commit, new))
-                table.refresh()
-                table.recover()
-                table.check_no_gap()
-                found = self.find()
-                if self._state.columns != columns or found.fields != fields or {*commit.removed} - {*found.files}:
-                    raise ConflictError
-                if len(found.files) == len(commit.removed):
-                    break
-            after = without_fields(self._state, fields)
+        with committing(table, without_fields(self._state, found.fields), Encoding(1)) as commit:
+            found = self._rewrite_until_current(commit, found)
+            after = without_fields(self._state, found.fields)
             commit.rebase(after.with_deleted_rows_in(file.folder for file in found.rows))
         return found.rows
+
+    def _rewrite_until_current(self, commit: Commit, first: _Found) -> _Found:
+        """Rewrites the found files, and then those that an export has appended meanwhile. Returns the last search.
+
+        Raises `ConflictError` if another writer has done more than to append.
+        """
+        columns = self._state.columns
+        found = first
+        rewritten: set[DataFile] = set()
+        while pending := [file for file in found.files if file not in rewritten]:
+            commit.remove(pending)
+            commit.append(self._remaining(commit, pending))
+            rewritten.update(pending)
+            self._table.refresh()
+            self._table.recover()
+            self._table.check_no_gap()
+            found = self.find()
+            has_same_columns = self._state.columns == columns and found.fields == first.fields
+            if not (has_same_columns and rewritten.issubset(found.files)):
+                raise ConflictError
+        return found
 
     def _remaining(self, commit: Commit, files: list[DataFile]) -> Iterator[TableRows]:
         matcher = self._matcher
         for file in files:
-            yield from map(matcher.others, commit.readers.fields(file, self._state))
+            yield from map(matcher.without_matches, commit.readers.fields(file, self._state))
 
 
 def _has_word(text: str, address: str) -> bool:

@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import json
-import re
-from collections.abc import Sequence
-from contextlib import suppress
-from enum import IntEnum
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 import pyarrow as pa
@@ -14,6 +11,7 @@ import pyarrow as pa
 from headwater._headwater import FieldFilter, TableRows
 from headwater._sources.names import KEY_ERRORS, OPTIONAL_COLUMNS, VALUE_ERRORS
 from headwater.errors import MisuseError
+from headwater.lake._commits.raw_search import Match, has_field, has_value, is_object
 from headwater.lake._state.rules import ADDRESS, digest, field_paths, filtered_field
 from headwater.lake._state.state import State
 
@@ -23,13 +21,6 @@ _EQUAL = ("=", "==")
 # The types whose values may have fields that are not columns.
 _OPEN_TYPES = ("variant", "map")
 _SHOWN_BYTES = 80
-
-
-class _Match(IntEnum):
-    NO = 0
-    # Bytes without fields have the value, but nothing shows which field it is.
-    UNCLEAR = 1
-    YES = 2
 
 
 class _Condition(NamedTuple):
@@ -71,11 +62,69 @@ def address_of(filter: str) -> str | None:
     return operand if operator in _EQUAL and ADDRESS.fullmatch(operand) and not others else None
 
 
-class Matcher:
-    """Tests the rows of a table with this state. It needs their `columns`.
+class _Batch(NamedTuple):
+    """Rows, with the key and the compared columns of each in the form that a `FieldFilter` reads."""
 
-    A row has a value if its columns or its raw bytes show it. Either may lack the field, for example because of an
-    envelope, so `!=` only holds if neither shows the value.
+    rows: pa.RecordBatch
+    keys: Sequence[bytes | None]
+    objects: Sequence[bytes | None]
+
+
+class _InColumns(NamedTuple):
+    """Looks for a value in the typed columns."""
+
+    filter: FieldFilter
+
+    def evaluate(self, batch: _Batch) -> list[Match]:
+        return list(map(Match.of, self.filter.matches(batch.keys, batch.objects)))
+
+
+class _InRaw(NamedTuple):
+    """Looks for a value in a column of raw bytes."""
+
+    column: str
+    condition: _Condition
+    # Whether these are the bytes of bad rows, and whether they can be something else than a JSON object.
+    is_bad: bool
+    may_be_text: bool
+
+    def evaluate(self, batch: _Batch) -> list[Match]:
+        condition = self.condition
+        raws = _as_bytes(batch.rows, self.column)
+        found = FieldFilter(str(condition)).matches(raws, raws)
+        if not (self.may_be_text and condition.field and (condition.operator in _EQUAL or condition.is_null_test)):
+            return list(map(Match.of, found))
+        pairs = zip(found, raws, strict=True)
+        return [self._search(raw) if raw and not is_found else Match.of(is_found) for is_found, raw in pairs]
+
+    def _search(self, raw: bytes) -> Match:
+        condition = self.condition
+        if condition.is_null_test:
+            found = has_field(raw, condition.field)
+        else:
+            found = has_value(raw, condition.field, condition.operand)
+        # The filter was right about an object, unless it is a bad row's: that may be in an envelope.
+        return Match.NO if found and not self.is_bad and is_object(raw) else found
+
+
+class _Test(NamedTuple):
+    """One condition of the filter. It holds if any of its searches succeeds or, with `is_negated`, if none does."""
+
+    searches: list[_InColumns | _InRaw]
+    is_negated: bool
+    # The columns that its `_InColumns` read.
+    columns: set[str]
+
+    def evaluate(self, batch: _Batch) -> list[Match]:
+        found = _any_of([each.evaluate(batch) for each in self.searches], len(batch.rows))
+        return [Match.of(each != Match.YES) for each in found] if self.is_negated else found
+
+
+class Matcher:
+    """Applies a filter to the rows of a table. `columns` names the columns that it reads.
+
+    A condition is searched for in both the typed columns and the raw bytes of a row. Either may lack the field, for
+    example because of an envelope. So `=` holds if either has the value, and `!=` only if neither has it.
     """
 
     def __init__(self, text: str, state: State) -> None:
@@ -88,22 +137,26 @@ class Matcher:
         self._raw = [name for name in (record.value, VALUE_ERRORS[1]) if name in names]
         self._raw_key = KEY_ERRORS[1] if KEY_ERRORS[1] in names else None
 
-        # For each condition, the filters that find its value in the columns.
-        self._on_columns: list[list[FieldFilter]] = []
-        fields = set()
-        for condition in self._conditions:
-            if not self._is_column(condition):
-                self._check_raw(condition)
-                self._on_columns.append([])
-                continue
-            wanted = condition.opposite if condition.holds_if_missing else condition
-            others = self._other_cases(wanted)
-            lacks = wanted._replace(operator="=", operand="null", is_quoted=False)
-            texts = [self._as_stored(wanted), *(f"{lacks} and {self._as_stored(each)}" for each in others)]
-            self._on_columns.append(list(map(FieldFilter, texts)))
-            fields |= {each.field[0] for each in (wanted, *others)}
-        self._fields = list(fields - {_KEY})
+        self._tests = list(map(self._compile, self._conditions))
+        self._fields = list({name for test in self._tests for name in test.columns} - {_KEY})
         self.columns = list({*self._fields, *self._raw, *filter(None, [self._key, self._raw_key])})
+
+    def _compile(self, condition: _Condition) -> _Test:
+        wanted = condition.opposite if condition.holds_if_missing else condition
+        searches: list[_InColumns | _InRaw] = []
+        columns = set()
+        if self._is_column(condition):
+            other_cases = self._other_cases(wanted)
+            is_missing = wanted._replace(operator="=", operand="null", is_quoted=False)
+            texts = [self._as_stored(wanted), *(f"{is_missing} and {self._as_stored(each)}" for each in other_cases)]
+            searches += [_InColumns(FieldFilter(text)) for text in texts]
+            columns = {each.field[0] for each in (wanted, *other_cases)}
+        else:
+            self._check_raw(condition)
+        for name in self._raw_columns(wanted):
+            is_bad = name != self._state.record.value
+            searches.append(_InRaw(name, wanted, is_bad, may_be_text=is_bad or not self._state.reading.has_fields))
+        return _Test(searches, condition.holds_if_missing, columns)
 
     def _check_raw(self, condition: _Condition) -> None:
         """Raises a `MisuseError` unless only the bytes of the values can have this field."""
@@ -146,27 +199,18 @@ class Matcher:
             raise MisuseError(f"`{path}` is hashed, so only `=` and `!=` can compare it")
         return str(condition._replace(operand=digest(rules.secret(), condition.operand.encode()), is_quoted=True))
 
-    def others(self, rows: TableRows) -> TableRows:
+    def without_matches(self, rows: TableRows) -> TableRows:
         """Returns the rows that do not match. Raises a `MisuseError` if that is unclear for one."""
-        batch = pa.record_batch(rows)
-        nothing = [None] * len(batch)
-        keys = _as_bytes(batch, self._key)
-        objects: Sequence[bytes | None] = nothing
+        arrow = pa.record_batch(rows)
+        objects: Sequence[bytes | None] = [None] * len(arrow)
         if self._fields:
-            row = pa.record_batch([batch.select(self._fields).to_struct_array()], ["row"])
-            objects = TableRows(row).json_texts("row")
-        found = [_Match.YES] * len(batch)
-        for condition, filters in zip(self._conditions, self._on_columns, strict=True):
-            is_negated = condition.holds_if_missing
-            wanted = condition.opposite if is_negated else condition
-            results = [list(map(_certain, each.matches(keys, objects))) for each in filters]
-            results += [self._in_raw(batch, name, wanted) for name in self._raw_columns(wanted)]
-            shown = map(max, zip([_Match.NO] * len(batch), *results, strict=True))
-            holds = (_certain(each != _Match.YES) for each in shown) if is_negated else shown
-            found = list(map(min, found, holds))
-        if _Match.UNCLEAR in found:
-            raise self._unclear_error(batch, found.index(_Match.UNCLEAR))
-        return TableRows(batch.filter(pa.array([each == _Match.NO for each in found], pa.bool_())))
+            structs = pa.record_batch([arrow.select(self._fields).to_struct_array()], ["row"])
+            objects = TableRows(structs).json_texts("row")
+        batch = _Batch(arrow, _as_bytes(arrow, self._key), objects)
+        found = _all_of([test.evaluate(batch) for test in self._tests], len(arrow))
+        if Match.UNCLEAR in found:
+            raise self._unclear_error(arrow, found.index(Match.UNCLEAR))
+        return TableRows(arrow.filter(pa.array([each == Match.NO for each in found], pa.bool_())))
 
     def _unclear_error(self, batch: pa.RecordBatch, row: int) -> MisuseError:
         raw = next(filter(None, (_as_bytes(batch, name)[row] for name in [*self._raw, self._raw_key])))
@@ -182,56 +226,13 @@ class Matcher:
         is_of_record = condition.path[0] in OPTIONAL_COLUMNS and condition.path[0] not in _VALUE_ROOTS
         return [] if is_of_record and self._is_column(condition) else self._raw
 
-    def _in_raw(self, batch: pa.RecordBatch, column: str, condition: _Condition) -> list[_Match]:
-        """Returns which rows show a value in these bytes, including those that the filter cannot read."""
-        raws = _as_bytes(batch, column)
-        found = FieldFilter(str(condition)).matches(raws, raws)
-        is_bad = column != self._state.record.value
-        is_searched = condition.field and (condition.operator in _EQUAL or condition.is_null_test)
-        if not is_searched or (self._state.reading.has_fields and not is_bad):
-            return list(map(_certain, found))
-        pairs = zip(found, raws, strict=True)
-        return [
-            _search(raw, condition, is_bad=is_bad) if raw and not shown else _certain(shown) for shown, raw in pairs
-        ]
+
+def _any_of(results: Iterable[list[Match]], row_count: int) -> list[Match]:
+    return list(map(max, zip([Match.NO] * row_count, *results, strict=True)))
 
 
-def _certain(holds: bool) -> _Match:
-    return _Match.YES if holds else _Match.NO
-
-
-def _search(raw: bytes, condition: _Condition, *, is_bad: bool) -> _Match:
-    """Looks for `"field": value` in bytes that may be no JSON, or have another shape than the table."""
-    spellings = {condition.operand.encode(), json.dumps(condition.operand)[1:-1].encode()}
-    may_match = condition.is_null_test or any(each in raw for each in spellings)
-    # The filter has read an object. That of a bad row may be in an envelope, which the filter does not open.
-    if not may_match or (not is_bad and _is_object(raw)):
-        return _Match.NO
-    # A row is often bad because a value stands in place of the object that should have it.
-    any_key = _key_pattern(condition.field)
-    own_key = _key_pattern(condition.field[-1:])
-    if condition.is_null_test:
-        return _certain(bool(re.search(own_key + rb"(?!\s*null)", raw)))
-    value = rb"(?<![\w.@-])(?:" + b"|".join(map(re.escape, spellings)) + rb")(?![\w@-]|\.\w)"
-    # Or the field has a list or an object in place of its value.
-    if re.search(any_key + rb'[\s\\"\[]*' + value + b"|" + own_key + rb"\s*[\[{][^\]}]*?" + value, raw):
-        return _Match.YES
-    if _is_object(raw) or not re.search(value, raw):
-        return _Match.NO
-    if ADDRESS.fullmatch(condition.operand):
-        return _Match.YES
-    return _Match.NO if re.search(own_key, raw) else _Match.UNCLEAR
-
-
-def _key_pattern(names: Sequence[str]) -> bytes:
-    """Matches one of these keys with its colon, also inside a JSON string."""
-    return b'"(?i:' + b"|".join(re.escape(name.encode()) for name in names) + rb')[\\"]+\s*:'
-
-
-def _is_object(raw: bytes) -> bool:
-    with suppress(ValueError, RecursionError):
-        return isinstance(json.loads(raw), dict)
-    return False
+def _all_of(results: Iterable[list[Match]], row_count: int) -> list[Match]:
+    return list(map(min, zip([Match.YES] * row_count, *results, strict=True)))
 
 
 def _as_bytes(batch: pa.RecordBatch, column: str | None) -> Sequence[bytes | None]:

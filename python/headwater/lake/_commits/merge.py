@@ -97,8 +97,8 @@ def _groups(table: Table, only_similar: bool) -> Iterator[list[DataFile]]:
     for file in files:
         places[file.place].append(file)
     files_min = SIMILAR_FILES_MIN if only_similar else 2
-    for of_place in places.values():
-        for small in _small_neighbors(of_place):
+    for neighbors in places.values():
+        for small in _small_neighbors(neighbors):
             if len(small) < files_min:
                 continue
             group = [file for file in small if not table.why_not_replaceable(file)]
@@ -122,5 +122,5 @@ def _similar_tail(files: list[DataFile]) -> list[DataFile]:
     """Returns the longest tail of `files` that has at least `GROWTH_MIN` times the rows of its largest file."""
     rows = [file.rows for file in reversed(files)]
     sums = zip(accumulate(rows), accumulate(rows, max), strict=True)
-    count = max((at for at, (total, largest) in enumerate(sums, 1) if total >= GROWTH_MIN * largest), default=0)
+    count = max((length for length, (total, largest) in enumerate(sums, 1) if total >= GROWTH_MIN * largest), default=0)
     return files[len(files) - count :]

@@ -63,7 +63,7 @@ def end_offsets(plans: Plans, state: State) -> Offsets:
     if end_ms is None:
         return state.position.checkpoint
     later = start_offsets_of(plans.plan(state.reading, at_time(end_ms)))
-    offsets = {at: min(offset, later.get(at, offset)) for at, offset in state.offsets.items()}
+    offsets = {partition: min(offset, later.get(partition, offset)) for partition, offset in state.offsets.items()}
     return replace(state.position, offsets=offsets).checkpoint
 
 
@@ -73,7 +73,7 @@ def ends_at_same_time(plans: Plans, state: State, goal: dict[int, int], records_
     They are at most `records_max` ahead of the table, unless more records than that have the first timestamp.
     """
     plan = plans.plan(state.reading, state.position.checkpoint).select([])
-    unread = {at: (offset, max(goal[at], offset)) for at, offset in state.offsets.items()}
+    unread = {partition: (offset, max(goal[partition], offset)) for partition, offset in state.offsets.items()}
     # A binary search for the timestamp. A cut at `low_ms` has few enough records, and one at `high_ms` too many.
     low_ms = 0
     low_ends = state.offsets
@@ -82,7 +82,7 @@ def ends_at_same_time(plans: Plans, state: State, goal: dict[int, int], records_
     while high_ms - low_ms > 1:
         time_ms = (low_ms + high_ms) // 2
         later = start_offsets_of(plan.narrow(unread, (time_ms, None)))
-        ends = {at: min(max(later[at], first), end) for at, (first, end) in unread.items()}
+        ends = {partition: min(max(later[partition], first), end) for partition, (first, end) in unread.items()}
         count = sum(ends.values()) - sum(state.offsets.values())
         if count > records_max:
             high_ms = time_ms

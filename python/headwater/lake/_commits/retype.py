@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from headwater._headwater import Migration, Retyping, TableRows
+from headwater._headwater import Migration, Retyping, TableColumns, TableRows
 from headwater._runtime.waits import waiting
 from headwater.errors import MisuseError
 from headwater.lake._messages import listed, log
@@ -43,55 +43,75 @@ def retype(table: Table, plans: Plans, state: State, ends: dict[int, int], encod
     files = sorted(table.files(), key=lambda file: (state.folder_path(file.folder), file.path))
     bad_files = [file for file in files if count_bad_rows(table, file, state)]
     # Another exporter may have passed the ends.
-    ends = {at: max(ends[at], offset) for at, offset in state.offsets.items()}
-    after, retyping = _plan(table, plans, state, ends, bad_files)
+    ends = {partition: max(ends[partition], offset) for partition, offset in state.offsets.items()}
+    converter = _plan(table, plans, state, ends, bad_files)
+    check_levels(converter.after, is_new=False)
+    warn_about_new_columns(table.state, state, converter.after)
 
-    # The next records can bring a new version of their schema.
-    migration = Migration(state.schema.inference, after.schema.inference)
-    changed = changed_types(state.fields, after.fields)
-    changed_columns = {path[0] for path, _, _ in changed}
-    fixed = tuple(name for name in state.schema.fixed_columns if name not in changed_columns)
-    after = after.with_schema(fixed_columns=fixed)
-    check_levels(after, is_new=False)
-    warn_about_new_columns(table.state, state, after)
+    rewritten = files if converter.changes_all_rows else [file for file in bad_files if converter.repairs(table, file)]
+    stored = _commit(table, converter, rewritten, encoding, keeps_bad_files=not set(bad_files) <= set(rewritten))
+    _report(state, stored, len(rewritten))
 
-    def converted(rows: TableRows) -> TableRows:
-        hashed = _hashed_columns(state)
-        if not hashed:
-            return retyping.rows(migration.rows(rows))
+
+class _Converter:
+    """Converts rows from the types of one state to those of another. Hashed columns stay as they are."""
+
+    def __init__(self, before: State, after: State, retyping: Retyping) -> None:
+        self.before = before
+        self.after = after
+        self._retyping = retyping
+        # The next records can bring a new version of their schema.
+        self._migration = Migration(before.schema.inference, after.schema.inference)
+        self._hashed = _hashed_columns(before)
+
+    @property
+    def changes_all_rows(self) -> bool:
+        return self.after.fields != self.before.fields or self._migration.affects(self.after.fields)
+
+    def convert(self, rows: TableRows) -> TableRows:
+        if not self._hashed:
+            return self._retyping.rows(self._migration.rows(rows))
         from headwater.lake._rules.masking import overlaid
 
-        return overlaid(rows, retyping.rows(migration.rows(rows.convert(state.fields.without(hashed)))))
+        plain = rows.convert(self.before.fields.without(self._hashed))
+        return overlaid(rows, self._retyping.rows(self._migration.rows(plain)))
 
-    def repairs_rows(file: DataFile) -> bool:
+    def repairs(self, table: Table, file: DataFile) -> bool:
+        """Returns whether a file would have fewer bad rows."""
         with Readers(table) as readers:
-            return any(converted(rows).count_bad() < rows.count_bad() for rows in readers.fields(file, state))
+            return any(self.convert(rows).count_bad() < rows.count_bad() for rows in readers.fields(file, self.before))
 
-    if after.fields == state.fields and not migration.affects(after.fields):
-        files = list(filter(repairs_rows, bad_files))
-    after = replace(after, flaws=after.flaws - {Flaw.BAD_ROWS})
-    if not set(bad_files) <= set(files):
-        after = after.with_flaw(Flaw.BAD_ROWS)
-    if files or after != table.state:
-        with committing(table, after, encoding) as commit:
-            commit.removed += files
-            commit.append(converted(rows) for file in files for rows in commit.readers.fields(file, state))
-        after = commit.state_to_store()
 
-    types = [f"`{'.'.join(path)}` from {old} to {new}" for path, old, new in changed]
-    log.info("changed types: %s; files rewritten: %d", listed(types) or "none", len(files))
+def _commit(
+    table: Table, converter: _Converter, files: list[DataFile], encoding: Encoding, *, keeps_bad_files: bool
+) -> State:
+    """Replaces `files` with their converted rows. Returns the state that the table has afterwards."""
+    # The commit sets this flaw again if a converted row is still bad.
+    state = replace(converter.after, flaws=converter.after.flaws - {Flaw.BAD_ROWS})
+    if keeps_bad_files:
+        state = state.with_flaw(Flaw.BAD_ROWS)
+    if not files and state == table.state:
+        return state
+    with committing(table, state, encoding) as commit:
+        commit.remove(files)
+        batches = (rows for file in files for rows in commit.readers.fields(file, converter.before))
+        commit.append(map(converter.convert, batches))
+    return commit.state_to_store()
+
+
+def _report(before: State, after: State, file_count: int) -> None:
+    types = [f"`{'.'.join(path)}` from {old} to {new}" for path, old, new in changed_types(before.fields, after.fields)]
+    log.info("changed types: %s; files rewritten: %d", listed(types) or "none", file_count)
     if Flaw.BAD_ROWS in after.flaws:
         problem = "the table still has bad rows, and `__value_error` or `__key_error` has their reasons"
         hint = "if a value does not fit its column, repeat this with another type in `value_schema`, such as `string`"
-        if state.has_keys:
+        if before.has_keys:
             hint += "; a row with a bad key needs a new table"
         warn_about_bad_rows(problem, after.schema.inference, hint)
 
 
-def _plan(
-    table: Table, plans: Plans, state: State, ends: dict[int, int], bad_files: list[DataFile]
-) -> tuple[State, Retyping]:
-    """Returns the state whose types hold the rows of a table, its bad records and its next ones, and the conversion."""
+def _plan(table: Table, plans: Plans, state: State, ends: dict[int, int], bad_files: list[DataFile]) -> _Converter:
+    """Finds the types that hold the rows of a table, its bad records and its next ones."""
     # These columns only widen as in any export, unless their type is chosen. With another type, a source of folders
     # might no longer suit a folder, and a fixed column would round its numbers. A converted key, such as "1.5" from
     # `1.50`, might differ from the key of its next change.
@@ -114,15 +134,23 @@ def _plan(
         # Numbers and times only become text if that type is chosen.
         texts = [name for name in becoming_text(state.fields, retyping.columns) if name not in kept]
         if not texts:
-            fields = columns_after_rules(retyping.columns, state.reading.rules, state.fields)
-            if hashed:
-                from headwater.lake._rules.masking import overlaid_columns
-
-                fields = overlaid_columns(state.fields, fields)
-            after = adopt_fields(state, table.schema, found, fields)
-            warn_about_mixed_meanings(state, after, found)
-            return after, retyping
+            break
         kept += texts
+    after = adopt_fields(state, table.schema, found, _stored_fields(state, retyping.columns))
+    warn_about_mixed_meanings(state, after, found)
+    changed = {path[0] for path, _, _ in changed_types(state.fields, after.fields)}
+    fixed = tuple(name for name in state.schema.fixed_columns if name not in changed)
+    return _Converter(state, after.with_schema(fixed_columns=fixed), retyping)
+
+
+def _stored_fields(state: State, retyped: TableColumns) -> TableColumns:
+    """Applies the table's rules to the retyped fields, and puts its hashed columns back among them."""
+    fields = columns_after_rules(retyped, state.reading.rules, state.fields)
+    if not _hashed_columns(state):
+        return fields
+    from headwater.lake._rules.masking import overlaid_columns
+
+    return overlaid_columns(state.fields, fields)
 
 
 def _hashed_columns(state: State) -> list[str]:

@@ -2,30 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 from datetime import date
-from itertools import starmap
 
 from headwater._clients.types import Offsets
 from headwater._headwater import ExportPlan, Migration, TableRows
 from headwater._runtime.checkpoints import describe_expired_keys
 from headwater._runtime.dead_letters import BadRecord
 from headwater.lake._commits import checks
-from headwater.lake._commits.course import Write
+from headwater.lake._commits.planner import Write
 from headwater.lake._commits.positions import end_offsets
+from headwater.lake._commits.row_filter import RowFilter, SendDeadLetters
 from headwater.lake._messages import listed, log, warn
 from headwater.lake._options import Settings
-from headwater.lake._progress import Progress
-from headwater.lake._records.bad_records import check_fits, naming_choices, warn_about_misfits
+from headwater.lake._progress import Progress, total_lag
+from headwater.lake._records.bad_records import check_fits, warn_about_misfits
 from headwater.lake._records.column_warnings import warn_about_hidden_columns, warn_about_new_columns
 from headwater.lake._records.feed import Feed
-from headwater.lake._records.plans import fetching
 from headwater.lake._records.recognition import warn_if_decodable
 from headwater.lake._rules.checks import check_columns
-from headwater.lake._state.dead_letters import Span, covering
 from headwater.lake._state.rules import covers, field_paths
-from headwater.lake._state.state import State
+from headwater.lake._state.state import Flaw, State
 from headwater.lake._tables.commit import Commit, committing
 from headwater.lake._tables.files import DataFile
 from headwater.lake._tables.folders import check_levels
@@ -34,16 +32,18 @@ from headwater.lake._tables.table import Table
 
 
 class Writer:
-    """`send_dead_letters` gets the bad records before the commit that skips them."""
+    """Writes the commits of one run. `send_dead_letters` gets the bad records before the commit that skips them."""
 
-    def __init__(self, settings: Settings, send_dead_letters: Callable[[list[BadRecord]], object] | None) -> None:
+    def __init__(self, settings: Settings, send_dead_letters: SendDeadLetters | None) -> None:
         self.progress = Progress()
         self._settings = settings
         self._send_dead_letters = send_dead_letters
-        # The dead letters of the current commit.
-        self._dead_letters: tuple[Span, ...] = ()
         self._has_reported_dead_letters = False
         self._has_reported_bytes = False
+
+    def note_position(self, ends: Offsets, lag: int) -> None:
+        """Shows in `progress` where a newly loaded table ends."""
+        self.progress = replace(self.progress, lag=lag, end_offsets=ends, uncommitted=0)
 
     def commit(self, feed: Feed, table: Table, before: State, step: Write, *, first_day: date, location: str) -> None:
         """Leaves out the rows before `first_day`. `location` is where readers will find the table."""
@@ -56,29 +56,14 @@ class Writer:
         elif changed and after.schema.inference and records.value_schema and records.value_schema.names:
             log.info("value schema: %s", records.value_schema)
 
-        self._dead_letters = ()
-        encoding = self._settings.encoding
-        has_dead_letters = self._send_dead_letters is not None
         if after.current:
-            # Only the current state needs pyarrow.
-            from headwater.lake._commits.current import Upsert, changes_of
-
-            rows = self._good_rows(changes_of(records, after, has_dead_letters=has_dead_letters), records, after)
-            upsert = Upsert(table, records, rows, after, is_last=step.is_last)
-            # Tombstones do not show the format.
-            state = upsert.state.with_reading(has_had_rows=before.reading.has_had_rows or upsert.has_values)
-            with committing(table, state, encoding) as commit:
-                upsert.write(commit, outdated)
+            commit, bad_rows = self._upsert(table, records, before, after, outdated, is_last=step.is_last)
         else:
-            with committing(table, after, encoding, first_day) as commit:
-                for file in outdated:
-                    commit.rewrite([file])
-                batches = _batches(records, with_records=has_dead_letters or bool(after.reading.rules))
-                commit.append(self._good_rows(batches, records, after))
-                commit.dead_letters = self._dead_letters
-        self._count(commit, before, after, end_offsets(feed.plans, after))
+            commit = self._append(table, records, after, outdated, first_day)
+            bad_rows = commit.bad_rows
+        self._count(commit, bad_rows, total_lag(before.offsets, after.offsets), end_offsets(feed.plans, after))
 
-        warn_about_misfits(after, records, commit.bad_rows)
+        warn_about_misfits(after, records, bad_rows)
         if table.lists_files and outdated and (dropped := _dropped_fields(before, after)):
             log.warning("earlier versions of the table still have %s, until they expire", listed(dropped))
         if changed and not table.lists_files:
@@ -89,6 +74,37 @@ class Writer:
                 f"`retention` only keeps the days from {first_day}; older records left out: {commit.expired_rows:,}",
                 arguments={"retention": None},
             )
+
+    def _append(
+        self, table: Table, records: ExportPlan, state: State, outdated: list[DataFile], first_day: date
+    ) -> Commit:
+        """Commits a row for each record."""
+        row_filter = self._row_filter(records, state)
+        batches = _batches(records, with_records=bool(self._send_dead_letters or state.reading.rules))
+        with committing(table, state, self._settings.encoding, first_day) as commit:
+            for file in outdated:
+                commit.rewrite([file])
+            commit.append(self._counted(row_filter.good_rows(batches)))
+            commit.note_dead_letters(row_filter.dead_letters)
+        return commit
+
+    def _upsert(
+        self, table: Table, records: ExportPlan, before: State, after: State, outdated: list[DataFile], *, is_last: bool
+    ) -> tuple[Commit, int]:
+        """Commits the last row of each key. Also returns the number of bad records."""
+        # Only the current state needs pyarrow.
+        from headwater.lake._commits.current import changes_of, read_upsert
+
+        batches = changes_of(records, after, has_dead_letters=self._send_dead_letters is not None)
+        rows = self._counted(self._row_filter(records, after).good_rows(batches))
+        upsert = read_upsert(records, rows, after, is_last=is_last)
+        # Tombstones do not show the format.
+        state = upsert.state.with_reading(has_had_rows=before.reading.has_had_rows or upsert.has_values)
+        if upsert.bad_rows:
+            state = state.with_flaw(Flaw.BAD_ROWS)
+        with committing(table, state, self._settings.encoding) as commit:
+            upsert.write(commit, table.files(), outdated)
+        return commit, upsert.bad_rows
 
     def _check_commit(self, feed: Feed, table: Table, records: ExportPlan, before: State, after: State) -> None:
         """Stops a commit that the table cannot take, and warns of what the user may not expect."""
@@ -114,14 +130,13 @@ class Writer:
             self._has_reported_dead_letters = True
             warn("`dead_letters` has no effect, because the table has bytes", arguments={"dead_letters": None})
 
-    def _count(self, commit: Commit, before: State, after: State, ends: Offsets) -> None:
+    def _count(self, commit: Commit, bad_rows: int, advance: int, ends: Offsets) -> None:
         added = [file for file in commit.files if not file.replaces]
-        advance = sum(after.offsets.values()) - sum(before.offsets.values())
         done = self.progress
         self.progress = replace(
             done,
             records=done.records + done.uncommitted - commit.expired_rows,
-            bad_rows=done.bad_rows + commit.bad_rows,
+            bad_rows=done.bad_rows + bad_rows,
             commits=done.commits + 1,
             files=done.files + len(added),
             bytes_written=done.bytes_written + sum(file.size for file in added),
@@ -130,38 +145,18 @@ class Writer:
             uncommitted=0,
         )
 
-    def _good_rows(self, batches: Iterator[TableRows], records: ExportPlan, state: State) -> Iterator[TableRows]:
-        """Yields and counts the rows for the table, and sends the dead letters."""
-        rules = state.reading.rules
-        if rules:
-            # Only rules need pyarrow.
-            from headwater.lake._rules import bad_rows, copies, masking
-        while True:
-            with fetching(records), naming_choices(records, state):
-                rows = next(batches, None)
-            if rows is None:
-                return
-            if self._send_dead_letters:
-                rows = self._without_bad(bad_rows.with_bad_rows_marked(rows, state) if rules else rows, state)
-            elif rules:
-                bad_rows.check_no_bad_rows(rows, state)
+    def _counted(self, batches: Iterator[TableRows]) -> Iterator[TableRows]:
+        for rows in batches:
             self.progress = replace(self.progress, uncommitted=self.progress.uncommitted + len(rows))
-            if rows and rules:
-                copies.check_no_copies(rows, state)
-                yield masking.masked(rows, rules, state.fields)
-            elif rows:
-                yield rows
+            yield rows
 
-    def _without_bad(self, rows: TableRows, state: State) -> TableRows:
-        """Sends the bad rows as dead letters, and returns the others."""
+    def _row_filter(self, records: ExportPlan, state: State) -> RowFilter:
+        return RowFilter(records, state, self._send_and_count if self._send_dead_letters else None)
+
+    def _send_and_count(self, bad: list[BadRecord]) -> None:
         assert self._send_dead_letters is not None
-        places = rows.places_of_bad()
-        good, bad = rows.split_bad()
-        if bad:
-            self._dead_letters = covering([*self._dead_letters, *starmap(Span.of, places)])
-            self._send_dead_letters([BadRecord(state.topic, *record) for record in bad])
-            self.progress = replace(self.progress, dead_letters=self.progress.dead_letters + len(bad))
-        return good
+        self._send_dead_letters(bad)
+        self.progress = replace(self.progress, dead_letters=self.progress.dead_letters + len(bad))
 
 
 def _batches(records: ExportPlan, *, with_records: bool) -> Iterator[TableRows]:

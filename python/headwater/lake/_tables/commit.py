@@ -53,19 +53,22 @@ def commit_nothing(table: Table) -> None:
 
 
 class Commit:
-    """The files of one commit."""
+    """The files of one commit. Callers only change it through its methods.
+
+    Attributes:
+        files: the files that `append` and `rewrite` have written.
+        removed: the files that were passed to `remove`.
+        expired_rows: the number of rows that `append` has left out, because their period ends before `first_day`.
+        bad_rows: the number of appended rows with a bad key or value.
+    """
 
     def __init__(self, table: Table, state: State, scratch: Scratch, encoding: Encoding, first_day: date) -> None:
         self.readers = Readers(table)
         self.files: list[NewFile] = []
-        # The files with rows that were changed or deleted.
         self.removed: list[DataFile] = []
-        # The number of new rows that were left out, because their period ends before `first_day`.
         self.expired_rows = 0
-        # The number of new rows with a bad key or value.
         self.bad_rows = 0
-        # The records that went to the dead letters instead.
-        self.dead_letters: tuple[Span, ...] = ()
+        self._dead_letters: tuple[Span, ...] = ()
         self._has_lookalikes = Flaw.LOOKALIKES in state.flaws
         self._first_day = first_day
         self._table = table
@@ -94,6 +97,14 @@ class Commit:
         if not (self.files or self._table.lists_files) and self._leaves_no_file():
             # Readers of a directory need at least one file, even if it has no rows.
             self.files.append(self._example_file())
+
+    def remove(self, files: Iterable[DataFile]) -> None:
+        """Takes files out of the table. Call this before appending the rows that remain of them."""
+        self.removed += files
+
+    def note_dead_letters(self, spans: tuple[Span, ...]) -> None:
+        """Stores the offsets of the records that went to the dead letters instead of the table."""
+        self._dead_letters += spans
 
     def rebase(self, state: State) -> None:
         """Continues with the version that the table has loaded since. It must have the same columns."""
@@ -134,7 +145,7 @@ class Commit:
             state = state.with_deleted_rows(Days(date.min, self._first_day - timedelta(days=1)))
         if self.bad_rows:
             state = state.with_flaw(Flaw.BAD_ROWS)
-        state = state.with_dead_letters(self.dead_letters)
+        state = state.with_dead_letters(self._dead_letters)
         if self._has_lookalikes:
             state = state.with_flaw(Flaw.LOOKALIKES)
         return state

@@ -46,7 +46,7 @@ class Groups:
         members: dict[str, list[Topic]] = {}
         for topic in topics:
             if self.default_name and not topic.unclaimed_group:
-                members.setdefault(topic.transfer.hold or self.default_name, []).append(topic)
+                members.setdefault(topic.transfer.retention_group or self.default_name, []).append(topic)
         return members
 
     def _group(self, name: str) -> Group:

@@ -95,7 +95,11 @@ class Topic:
     @property
     def unclaimed_group(self) -> str | None:
         """The default group, while the table has yet to take its hold on the retention."""
-        return self._default_group if self.transfer.settings.write.hold_retention and not self.transfer.hold else None
+        return (
+            self._default_group
+            if self.transfer.settings.write.hold_retention and not self.transfer.retention_group
+            else None
+        )
 
     @property
     def _ends(self) -> Offsets | None:

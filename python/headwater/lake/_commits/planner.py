@@ -48,7 +48,7 @@ class Write:
 
 
 @dataclass(frozen=True)
-class Course:
+class Planner:
     """What an export remembers from one step to the next."""
 
     # The most records in one commit.
@@ -63,10 +63,10 @@ class Course:
     # The attempts that have failed since the table last advanced.
     failures: int = 0
 
-    def new_round(self, table: Loaded) -> Course:
+    def new_round(self, table: Loaded) -> Planner:
         return replace(self, goal=table.ends, failures=0).after_load(table)
 
-    def after_load(self, table: Loaded) -> Course:
+    def after_load(self, table: Loaded) -> Planner:
         return replace(
             self,
             offsets=table.offsets,
@@ -76,13 +76,13 @@ class Course:
             failures=self.failures if table.offsets == self.offsets else 0,
         )
 
-    def after_conflict(self, error: Exception) -> Course:
+    def after_conflict(self, error: Exception) -> Planner:
         """Counts an attempt that another writer has spoiled. Raises its error if that happens too often in a row."""
         if self.failures + 1 >= CONFLICTS_MAX:
             raise error
         return replace(self, failures=self.failures + 1)
 
-    def with_smaller_commits(self, records_that_fit: int) -> Course:
+    def with_smaller_commits(self, records_that_fit: int) -> Planner:
         """Follows a commit that has needed too much memory. The next records may be larger, so it leaves a margin."""
         records_max = max(min(records_that_fit, self.records_max) * 3 // 4, 1)
         return replace(self, records_max=records_max, limits_first_commit=True)
@@ -103,18 +103,18 @@ class Course:
         return _write(self, cut_by_time(self.goal, self.records_max) if needs_cut else self.goal, self.records_max)
 
 
-def _write(course: Course, limits: _Offsets, records_max: int) -> Write:
+def _write(planner: Planner, limits: _Offsets, records_max: int) -> Write:
     """Advances all partitions by the same share of their way to `limits`, so that a commit covers few days."""
-    lags = _lags(course.offsets, limits)
+    lags = _lags(planner.offsets, limits)
     lag_left = sum(lags.values())
     records_left = min(records_max, lag_left)
     ends = {}
     for partition, lag in lags.items():
         share = lag * records_left // lag_left if lag else 0
-        ends[partition] = course.offsets[partition] + share
+        ends[partition] = planner.offsets[partition] + share
         lag_left -= lag
         records_left -= share
-    has_more = course.is_following or any(_lags(ends, course.goal).values())
+    has_more = planner.is_following or any(_lags(ends, planner.goal).values())
     return Write(ends, is_last=not has_more)
 
 

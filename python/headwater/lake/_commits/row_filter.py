@@ -1,0 +1,58 @@
+"""Turns the rows of records into those that a table may store: sends bad ones as dead letters, and applies rules."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from itertools import starmap
+
+from headwater._headwater import ExportPlan, TableRows
+from headwater._runtime.dead_letters import BadRecord
+from headwater.lake._records.bad_records import naming_choices
+from headwater.lake._records.plans import fetching
+from headwater.lake._state.dead_letters import Span, covering
+from headwater.lake._state.state import State
+
+SendDeadLetters = Callable[[list[BadRecord]], object]
+
+
+class RowFilter:
+    """Filters the rows of one commit. `dead_letters` has the offsets of the records that it has sent so far."""
+
+    def __init__(self, records: ExportPlan, state: State, send_dead_letters: SendDeadLetters | None) -> None:
+        self.dead_letters: tuple[Span, ...] = ()
+        self._records = records
+        self._state = state
+        self._send = send_dead_letters
+
+    def good_rows(self, batches: Iterator[TableRows]) -> Iterator[TableRows]:
+        while True:
+            with fetching(self._records), naming_choices(self._records, self._state):
+                rows = next(batches, None)
+            if rows is None:
+                return
+            if good := self._with_rules(rows) if self._state.reading.rules else self._without_dead_letters(rows):
+                yield good
+
+    def _with_rules(self, rows: TableRows) -> TableRows:
+        # Only rules need pyarrow.
+        from headwater.lake._rules import bad_rows, copies, masking
+
+        state = self._state
+        if self._send:
+            rows = self._without_dead_letters(bad_rows.with_bad_rows_marked(rows, state))
+        else:
+            bad_rows.check_no_bad_rows(rows, state)
+        if not rows:
+            return rows
+        copies.check_no_copies(rows, state)
+        return masking.masked(rows, state.reading.rules, state.fields)
+
+    def _without_dead_letters(self, rows: TableRows) -> TableRows:
+        if self._send is None:
+            return rows
+        places = rows.places_of_bad()
+        good, bad = rows.split_bad()
+        if bad:
+            self.dead_letters = covering([*self.dead_letters, *starmap(Span.of, places)])
+            self._send([BadRecord(self._state.topic, *record) for record in bad])
+        return good
