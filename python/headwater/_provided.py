@@ -37,8 +37,8 @@ MODULES = {
 COMMANDS = {
     "connect": "connect._cli",
     "copy": "_copy.cli",
-    "export": "lake._cli",
-    "lake": "lake._table_commands",
+    "export": "lake._cli.export",
+    "lake": "lake._cli.tables",
     "produce TOPIC FILE": "_files.cli",
     "sql": "_duckdb.cli",
 }

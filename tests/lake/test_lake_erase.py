@@ -13,7 +13,7 @@ import headwater
 import pytest
 from headwater import lake
 from headwater.errors import HeadwaterError, MisuseError
-from headwater.lake._table_commands import main
+from headwater.lake._cli.tables import main
 from headwater.lake._tables.commit import Commit
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import Lake, stored_bytes

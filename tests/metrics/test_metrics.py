@@ -17,7 +17,7 @@ from urllib.request import Request, urlopen
 
 import headwater
 import pytest
-from headwater.lake._metrics import metrics_text
+from headwater.lake._cli.metrics import metrics_text
 from support.cluster import Cluster
 from support.secured_server import fetch_request, produce_request
 from support.server import QUICK_GROUPS, Server, free_port, headwater_json

@@ -26,7 +26,7 @@ from headwater.lake._tables.table import Format
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
-DAY_SECONDS = 86_400
+_DAY_SECONDS = 86_400
 ORDER_HINT = "pass the topic, the cluster, and then the directory"
 _NOT_FOR_SINKS = {"is_for_sinks": False}
 
@@ -131,7 +131,7 @@ class Settings:
                 *parse_rules("keep", write.keep),
                 *parse_rules("filter", write.filter),
             ],
-            retention_seconds=None if write.retention is None else seconds("retention", write.retention, DAY_SECONDS),
+            retention_seconds=None if write.retention is None else seconds("retention", write.retention, _DAY_SECONDS),
         )
 
     @property
@@ -159,30 +159,30 @@ def _check_target(to: object, read: ReadOptions) -> None:
 
 def check_zstd_level(level: int) -> None:
     if level not in range(1, 23):
-        raise _misuse("zstd_level", "must be a number from 1 to 22")
+        raise option_error("zstd_level", "must be a number from 1 to 22")
 
 
-def _misuse(name: str, problem: str, *mentioned: str) -> MisuseError:
+def option_error(name: str, problem: str, *mentioned: str) -> MisuseError:
     return MisuseError(f"`{name}` {problem}", arguments=dict.fromkeys([name, *mentioned]))
 
 
 def _check_options(read: ReadOptions, write: WriteOptions, *, is_offline: bool) -> None:
     if write.commit_records is not None and not write.commit_records >= 1:
-        raise _misuse("commit_records", "must be at least 1")
+        raise option_error("commit_records", "must be at least 1")
     check_zstd_level(write.zstd_level)
     if write.retype and write.overwrite:
-        raise _misuse("retype", "does not apply together with `overwrite`", "overwrite")
+        raise option_error("retype", "does not apply together with `overwrite`", "overwrite")
     if write.dead_letters and read.bad_rows:
-        raise _misuse("bad_rows", "does not apply together with `dead_letters`", "dead_letters")
+        raise option_error("bad_rows", "does not apply together with `dead_letters`", "dead_letters")
     if not isinstance(write.group, str | None):
-        raise _misuse("group", "must be the name of a group")
+        raise option_error("group", "must be the name of a group")
     for name in ("dead_letters", "group", "hold_retention"):
         if is_offline and getattr(write, name):
-            raise _misuse(name, "needs a running broker")
+            raise option_error(name, "needs a running broker")
     if write.hold_retention and read.end is not None:
-        raise _misuse("hold_retention", "would keep the records after `end` forever", "end")
+        raise option_error("hold_retention", "would keep the records after `end` forever", "end")
     if write.hold_retention and read.partitions:
-        raise _misuse("hold_retention", "would keep the other `partitions` forever", "partitions")
+        raise option_error("hold_retention", "would keep the other `partitions` forever", "partitions")
     if write.group is not None:
         ReaderGroup.check_name(write.group, bool(write.hold_retention))
     check_on_data_loss(read.on_data_loss)

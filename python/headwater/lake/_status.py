@@ -10,7 +10,7 @@ from typing import Any
 
 from headwater._clients.read_options import ReadOptions
 from headwater._clients.types import ClusterOrFiles, Offsets
-from headwater._headwater import BackupSnapshot, pinned, topic_names
+from headwater._headwater import BackupSnapshot, TableRows, pinned, topic_names
 from headwater._process.extras import require
 from headwater.errors import HeadwaterError
 from headwater.lake._formats.detection import Location, open_table
@@ -136,41 +136,46 @@ def _stored(table: Table) -> TableStatus:
     found = TableStatus(table.name)
     if failure := table.failure():
         found = replace(found, topic=failure.topic, error=failure.message, error_time=_time(failure.time_ms))
+    return until_no_conflict(table, lambda: _with_counts(found, table))
+
+
+def _with_counts(found: TableStatus, table: Table) -> TableStatus:
     state = table.state
     if state is None:
         return found
-
-    def counted() -> TableStatus:
-        files = table.files()
-        has_bad_rows = table.state is not None and Flaw.BAD_ROWS in table.state.flaws
-        return replace(
-            found,
-            topic=state.topic,
-            rows=sum(file.rows for file in files),
-            bad_rows=sum(count_bad_rows(table, file, table.state or state) for file in files if has_bad_rows),
-            last_commit=_time(table.committed_ms()),
-        )
-
-    return until_no_conflict(table, counted)
+    files = table.files()
+    return replace(
+        found,
+        topic=state.topic,
+        rows=sum(file.rows for file in files),
+        bad_rows=sum(count_bad_rows(table, file, state) for file in files) if Flaw.BAD_ROWS in state.flaws else 0,
+        last_commit=_time(table.committed_ms()),
+    )
 
 
 def _with_topic(stored: TableStatus, state: State | None, plans: Plans) -> TableStatus:
-    import pyarrow as pa
-    import pyarrow.compute as pc
-
+    """Adds `lag` and `complete_until`."""
+    # Taken first, because the plans do not see the records that arrive after them.
+    now_ms = time.time_ns() // 1_000_000
     reading = state.reading if state else Reading()
     start = state.position.checkpoint if state else None
-    unread = Reading("bytes", columns=("timestamp",), partitions=reading.partitions)
-    limits_ms = [time.time_ns() // 1_000_000, reading.times[1]]
-    committed = plans.plan(replace(unread, isolation_level=reading.isolation_level), start)
+    timestamps = Reading("bytes", columns=("timestamp",), partitions=reading.partitions)
+    committed = plans.plan(replace(timestamps, isolation_level=reading.isolation_level), start)
     lag = sum(ends_of(committed).values()) - sum(start_offsets_of(committed).values())
     if state is None or any(loss.kind != "compacted" for loss in committed.losses):
         return replace(stored, lag=lag)
     # A later offset can have an earlier time, and an open transaction can still commit.
-    for rows in plans.plan(replace(unread, isolation_level="read_uncommitted"), start).batches():
-        times = pa.record_batch(rows)["timestamp"].cast(pa.timestamp("ms", "UTC")).cast(pa.int64())
-        limits_ms.append(pc.min(times).as_py())
+    unread = plans.plan(replace(timestamps, isolation_level="read_uncommitted"), start)
+    limits_ms = [now_ms, reading.times[1], *map(_earliest_ms, unread.batches())]
     return replace(stored, lag=lag, complete_until=_time(min(each for each in limits_ms if each is not None)))
+
+
+def _earliest_ms(rows: TableRows) -> int | None:
+    import pyarrow as pa
+    import pyarrow.compute as pc
+
+    times = pa.record_batch(rows)["timestamp"].cast(pa.timestamp("ms", "UTC")).cast(pa.int64())
+    return pc.min(times).as_py()  # type: ignore[no-any-return]
 
 
 def _time(time_ms: int | None) -> datetime | None:

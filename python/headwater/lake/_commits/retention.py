@@ -13,7 +13,6 @@ from datetime import date, timedelta
 from time import time
 
 from headwater.lake._messages import log, warn
-from headwater.lake._options import DAY_SECONDS
 from headwater.lake._state.state import State
 from headwater.lake._tables.commit import commit_nothing
 from headwater.lake._tables.stored_rows import describe_files, report_missing
@@ -44,7 +43,8 @@ class Expiry:
             )
         limit = min(now, earliest_ms / 1000) - retention
         has_expired_days = earliest_ms > 0 and limit > (date.min + GRACE - EPOCH).total_seconds()
-        self.first_day = EPOCH + timedelta(limit // DAY_SECONDS) if has_expired_days else None
+        # Adding to a date rounds down to whole days.
+        self.first_day = EPOCH + timedelta(seconds=limit) if has_expired_days else None
 
 
 def prune(table: Table, first_day: date | None = None, *, accepted_gap: str | None = None) -> None:

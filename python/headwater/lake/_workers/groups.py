@@ -10,7 +10,7 @@ from headwater._runtime.groups import Group
 from headwater.lake._formats.detection import absolute_location
 from headwater.lake._messages import log
 from headwater.lake._options import Settings
-from headwater.lake._workers.topic import Topic
+from headwater.lake._workers.topic import TopicExport
 
 
 class Groups:
@@ -26,7 +26,7 @@ class Groups:
             location = absolute_location(settings.to, settings.read.catalog, settings.read.storage_options)
             self.default_name = ReaderGroup.default_name("export", location)
 
-    def update(self, topics: Collection[Topic]) -> None:
+    def update(self, topics: Collection[TopicExport]) -> None:
         """Holds the retention of the topics whose tables are claimed, and commits their offsets."""
         # Without any topic, the default group must still warn if it cannot hold later ones.
         groups = self._members(topics) if topics or not self.default_name else {self.default_name: []}
@@ -35,15 +35,15 @@ class Groups:
             group.hold_retention({each.name: each.topic_id for each in members}, expects_more=self._expects_more)
             group.commit(_stored_offsets(members))
 
-    def close(self, topics: Collection[Topic]) -> None:
+    def close(self, topics: Collection[TopicExport]) -> None:
         """Commits the final offsets, and lets go of the shared connections."""
         for name, members in self._members(topics).items():
             self._group(name).commit(_stored_offsets(members), is_last=True)
         self._groups = {}
         self._cluster = self._settings.cluster
 
-    def _members(self, topics: Collection[Topic]) -> dict[str, list[Topic]]:
-        members: dict[str, list[Topic]] = {}
+    def _members(self, topics: Collection[TopicExport]) -> dict[str, list[TopicExport]]:
+        members: dict[str, list[TopicExport]] = {}
         for topic in topics:
             if self.default_name and not topic.unclaimed_group:
                 members.setdefault(topic.transfer.retention_group or self.default_name, []).append(topic)
@@ -57,5 +57,5 @@ class Groups:
         return self._groups[name]
 
 
-def _stored_offsets(topics: list[Topic]) -> dict[str, Offsets]:
+def _stored_offsets(topics: list[TopicExport]) -> dict[str, Offsets]:
     return {topic.name: offsets for topic in topics if (offsets := topic.transfer.stored_offsets)}

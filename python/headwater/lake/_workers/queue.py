@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-from headwater.lake._workers.topic import Topic
+from headwater.lake._workers.topic import TopicExport
 
 # The most topics that are exported at the same time. Each has the memory and the open files of one commit.
 ROUNDS_MAX = 4
@@ -20,9 +20,9 @@ class RoundQueue:
     """In each of its lists, the oldest topic comes first. `on_end` runs in the thread of a round."""
 
     def __init__(self, on_end: Callable[[], object], *, is_offline: bool) -> None:
-        self.due: deque[Topic] = deque()
-        self.running: list[Topic] = []
-        self._idle: list[Topic] = []
+        self.due: deque[TopicExport] = deque()
+        self.running: list[TopicExport] = []
+        self._idle: list[TopicExport] = []
         self._on_end = on_end
         # Only one reader at a time can open the directory of a stopped broker.
         self._rounds_max = 1 if is_offline else ROUNDS_MAX

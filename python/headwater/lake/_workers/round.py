@@ -33,7 +33,7 @@ Outcome = CaughtUp | Unfinished | Failed
 
 
 class Round(Worker):
-    """Commits the records that a topic has now, and ends. The `Topic` decides about retries.
+    """Commits the records that a topic has now, and ends. The `TopicExport` decides about retries.
 
     With an `unclaimed_group`, it only claims the table for that group. Claims are quick, so the retention of all topics
     is held before the first long export begins.

@@ -9,7 +9,7 @@ from headwater._headwater import BackupSnapshot, selected_topics, topic_ends, to
 from headwater._runtime.topics import without_private_topics
 from headwater.errors import BrokerError, HeadwaterError, MisuseError
 from headwater.lake._messages import log
-from headwater.lake._options import ORDER_HINT, Settings
+from headwater.lake._options import ORDER_HINT, Settings, option_error
 from headwater.lake._records.plans import Plans
 
 # What a lookup finds for a topic: its end offsets, or why they are unknown. Files have neither.
@@ -22,26 +22,26 @@ def is_missing_topic(error: object) -> bool:
     return isinstance(error, HeadwaterError) and error.code == _MISSING_TOPIC
 
 
+def has_many(topic: str | Collection[str]) -> bool:
+    """Returns whether this argument selects topics for a folder or a namespace, instead of one table."""
+    return not isinstance(topic, str) or "*" in topic
+
+
 class Selection:
-    """Names and patterns. With `has_many`, the target of the export is a folder or a namespace of tables."""
+    """The checked arguments `topic` and `exclude`."""
 
     def __init__(self, topic: str | Collection[str], settings: Settings) -> None:
         write = settings.write
         self.include = _names("topic", topic)
         self.exclude = _names("exclude", write.exclude)
-        self.has_many = not isinstance(topic, str) or "*" in topic
+        self.has_many = has_many(topic)
         self.patterns = [name for name in self.include if "*" in name]
-        for name, is_wrong, problem in [
-            ("topic", not self.include, "must have at least one name or pattern"),
-            ("exclude", self.exclude and not self.has_many, "needs a pattern or several topics"),
-            (
-                "dead_letters",
-                write.dead_letters in (*self.include, ""),
-                "must name another topic than the exported one",
-            ),
-        ]:
-            if is_wrong:
-                raise MisuseError(f"`{name}` {problem}", arguments={name: None})
+        if not self.include:
+            raise option_error("topic", "must have at least one name or pattern")
+        if self.exclude and not self.has_many:
+            raise option_error("exclude", "needs a pattern or several topics")
+        if write.dead_letters in (*self.include, ""):
+            raise option_error("dead_letters", "must name another topic than the exported one")
         if write.dead_letters:
             # Otherwise each bad record would come back as a dead letter, without end.
             self.exclude.append(write.dead_letters)

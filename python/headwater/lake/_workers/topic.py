@@ -2,9 +2,9 @@
 
 Its activity:   idle ──► `begin_round` ──► running ──► `try_end_round` ──► idle
 
-Its health:     healthy ──► a round fails ──► temporary `Setback` ──► too many retries ──► lasting `Setback`
-                   ▲                                   │                                          │
-                   └───────────────────────────────────┴────────── a round catches up ◄───────────┘
+Its health:     healthy ──► a round fails ──► retrying ──► too many retries, or a lasting error ──► failed
+                   ▲                             │                                                    │
+                   └─────────────────────────────┴────────────── a round catches up ◄─────────────────┘
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from headwater._runtime.worker import Goal, backoff_seconds, is_temporary
 from headwater.errors import OffsetError
 from headwater.lake._commits.transfer import Transfer
 from headwater.lake._messages import log
-from headwater.lake._progress import Progress
+from headwater.lake._progress import Progress, total_lag
 from headwater.lake._workers.round import CaughtUp, Failed, Round, Unfinished
 from headwater.lake._workers.selection import Found, is_missing_topic
 
@@ -30,7 +30,7 @@ FAILED_RETRY_SECONDS = 60.0
 
 
 @dataclass(frozen=True)
-class Setback:
+class LastFailure:
     """Why the last attempt has failed."""
 
     error: BaseException
@@ -52,12 +52,12 @@ class _Running(NamedTuple):
     ends: Offsets | None
 
 
-class Topic:
+class TopicExport:
     """Schedules the rounds of one transfer. All times are those of `time.monotonic`.
 
     Attributes:
         topic_id: its id, once a lookup has found it.
-        goals: the requests to catch up that still wait for it. A round that catches up or a lasting setback ends them.
+        goals: the requests to catch up that still wait for it. A round that catches up or a lasting failure ends them.
         began_at: when its last round began; None before the first.
     """
 
@@ -72,7 +72,7 @@ class Topic:
         self._retries = retries
         self._default_group = default_group
         self._running: _Running | None = None
-        self._setback: Setback | None = None
+        self._failure: LastFailure | None = None
         self._found: Found = None
         # The ends that the last successful round has reached. While lookups find the same, no round is needed.
         self._exported_ends: Offsets | None = None
@@ -89,8 +89,8 @@ class Topic:
 
     @property
     def lasting_error(self) -> BaseException | None:
-        setback = self._setback
-        return setback.error if setback and setback.is_lasting else None
+        failure = self._failure
+        return failure.error if failure and failure.is_lasting else None
 
     @property
     def unclaimed_group(self) -> str | None:
@@ -107,7 +107,7 @@ class Topic:
         return found if isinstance(found, Offsets) else None
 
     def note(self, found: Found) -> None:
-        """Takes the result of a lookup. If that has failed before, the cause of a setback is probably gone too."""
+        """Takes the result of a lookup. If that has failed before, the cause of a failure is probably gone too."""
         if isinstance(found, Offsets):
             self.topic_id = found.topic_id
             if isinstance(self._found, Exception):
@@ -119,15 +119,15 @@ class Topic:
         self._retry_now()
 
     def _retry_now(self) -> None:
-        if self._setback:
-            self._setback = replace(self._setback, retry_at=time.monotonic())
+        if self._failure:
+            self._failure = replace(self._failure, retry_at=time.monotonic())
 
     def due_at(self, now: float, commit_seconds: float) -> float | None:
         """Returns when the next round should begin; None if only the end of a round or a lookup can make it due."""
         if self._running:
             return None
-        if self._setback:
-            return self._setback.retry_at
+        if self._failure:
+            return self._failure.retry_at
         if self.goals or self.began_at is None or not self.has_loaded:
             return now
         if self._ends is not None and self._ends == self._exported_ends:
@@ -140,7 +140,7 @@ class Topic:
         self.began_at = time.monotonic()
         if isinstance(self._found, Exception) and not self._is_alone:
             # A round would wait for the same answer, and keep its thread from the other topics.
-            self._fail(self._found, self._setback.unread if self._setback else None)
+            self._fail(self._found, self._failure.unread if self._failure else None)
             return
         round = Round(self.transfer, self.unclaimed_group, on_end)
         round.is_following = is_following
@@ -157,9 +157,9 @@ class Topic:
         self._running = None
         match outcome:
             case CaughtUp():
-                if self._setback:
+                if self._failure:
                     log.info("%s: running again", self.name)
-                self._setback = None
+                self._failure = None
                 self._exported_ends = ends
                 self.goals -= goals
             case Failed():
@@ -171,7 +171,7 @@ class Topic:
         return True
 
     def _fail(self, error: BaseException, unread: Offsets | None) -> None:
-        last = self._setback
+        last = self._failure
         commits = self.transfer.progress.commits
         failures = last.failures if last and last.commits == commits else 0
         is_lasting = not self._is_temporary(error) or (self._retries is not None and failures >= self._retries)
@@ -186,7 +186,7 @@ class Topic:
         if not (is_lasting and self._is_alone):
             # The frames of the error would keep the rows of the failed commit in memory.
             error = error.with_traceback(None)
-        self._setback = Setback(error, is_lasting, time.monotonic() + pause, failures + 1, commits, unread)
+        self._failure = LastFailure(error, is_lasting, time.monotonic() + pause, failures + 1, commits, unread)
 
     def _is_temporary(self, error: BaseException) -> bool:
         if not self._is_alone:
@@ -201,21 +201,20 @@ class Topic:
         """Returns the lag as of the last lookup, or as of the last round if that knows better."""
         done = self.transfer.progress
         ends = self._ends
-        setback = self._setback
-        unread = (setback.unread if setback else None) or done.end_offsets
+        failure = self._failure
+        unread = (failure.unread if failure else None) or done.end_offsets
         # A lookup finds the end of the topic, but with the option `end`, the export stops earlier.
         has_own_end = self.has_loaded and self.transfer.settings.read.end
         if ends is None or not unread or self.round or has_own_end:
             return done.lag
-        # The table may be ahead of the last lookup, and it may leave out partitions.
-        return sum(max(ends.get(partition, 0) - offset, 0) for partition, offset in unread.items())
+        return total_lag(unread, ends)
 
     def progress(self) -> Progress:
         """Other threads also call this."""
         round = self.round
-        setback = self._setback
-        if setback:
-            state = "failed" if setback.is_lasting else "retrying"
+        failure = self._failure
+        if failure:
+            state = "failed" if failure.is_lasting else "retrying"
         else:
             state = "running" if self.has_loaded else "starting"
         return replace(
@@ -223,5 +222,5 @@ class Topic:
             lag=self._lag(),
             state=state,
             blocked_by=round.waits.describe() if round else None,
-            error=str(setback.error) if setback else None,
+            error=str(failure.error) if failure else None,
         )

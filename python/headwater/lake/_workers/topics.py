@@ -1,4 +1,4 @@
-"""The topics of a run. This has all that differs between an export to one table and one to a folder of tables."""
+"""The topics of a run: one with the table that the user has named, or many with a folder of tables."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ from headwater.lake._progress import Progress, total
 from headwater.lake._workers.dead_letters import DeadLetters
 from headwater.lake._workers.groups import Groups
 from headwater.lake._workers.selection import Found, Selection
-from headwater.lake._workers.topic import Topic
+from headwater.lake._workers.topic import TopicExport
 
 
-class Topics(ABC):
+class TopicExports(ABC):
     """Lives from the first attempt of a worker until `close`, and then only reports the results.
 
     Other threads may call `progress` and `check`. `on_commit` runs in the thread of a round.
@@ -38,15 +38,15 @@ class Topics(ABC):
         self.groups = Groups(settings, self.settings.cluster, expects_more=bool(selection.patterns))
         dead_letters = settings.write.dead_letters
         self._dead_letters = DeadLetters(settings.clients, dead_letters) if dead_letters else None
-        self.by_name: dict[str, Topic] = {}
+        self.by_name: dict[str, TopicExport] = {}
 
     def _shared(self, given: Settings) -> Settings:
         """Returns the settings with what all topics share already opened."""
         return given
 
-    def _add(self, name: str, settings: Settings) -> Topic:
+    def _add(self, name: str, settings: Settings) -> TopicExport:
         transfer = Transfer(name, settings, self._dead_letters.send if self._dead_letters else None, self._on_commit)
-        self.by_name[name] = Topic(transfer, self._retries, self.groups.default_name)
+        self.by_name[name] = TopicExport(transfer, self._retries, self.groups.default_name)
         return self.by_name[name]
 
     @property
@@ -84,7 +84,7 @@ class Topics(ABC):
         self.groups.close(self.by_name.values())
 
 
-class OneTopic(Topics):
+class OneTopic(TopicExports):
     """The user has named the table. If its topic fails, the run ends."""
 
     def __init__(
@@ -112,7 +112,7 @@ class OneTopic(Topics):
         return replace(self._given, write=self._topic.transfer.next_options())
 
 
-class ManyTopics(Topics):
+class ManyTopics(TopicExports):
     """Each topic gets a table in a folder or a namespace. Topics come and go, and one that fails stops no other."""
 
     def __init__(
@@ -149,7 +149,7 @@ class ManyTopics(Topics):
         table = table_of_topic(self.settings.to, name, in_catalog=self.settings.read.catalog is not None)
         return replace(self.settings, to=table, is_one_of_many=True)
 
-    def _retire(self, topic: Topic) -> None:
+    def _retire(self, topic: TopicExport) -> None:
         log.warning("%s: the topic was deleted; its table stays", topic.name)
         del self.by_name[topic.name]
         self._retired = total([self._retired, replace(topic.transfer.progress, lag=0, uncommitted=0)])
@@ -183,5 +183,5 @@ class ManyTopics(Topics):
         self.settings = self._given
 
 
-def _is_recreated(topic: Topic, ends: Found) -> bool:
+def _is_recreated(topic: TopicExport, ends: Found) -> bool:
     return isinstance(ends, Offsets) and topic.topic_id not in (None, ends.topic_id)

@@ -23,7 +23,7 @@ from headwater.lake._progress import Progress
 from headwater.lake._stores.store import SLOW_SECONDS, storage_errors
 from headwater.lake._workers.queue import RoundQueue
 from headwater.lake._workers.selection import Selection
-from headwater.lake._workers.topics import ManyTopics, OneTopic, Topics
+from headwater.lake._workers.topics import ManyTopics, OneTopic, TopicExports
 
 # The ends of the topics are looked up once per commit interval, within these limits.
 LOOKUP_SECONDS_MIN = 0.1
@@ -44,7 +44,7 @@ class ExportWorker(Worker):
         # Wakes the loop after a commit, the end of a round, a new goal or `stop`.
         self._changed = threading.Event()
         self._queue = RoundQueue(self._changed.set, is_offline=settings.is_offline)
-        self.topics: Topics | None = None
+        self.topics: TopicExports | None = None
         # The goals that the topics have been given, and have not all reached.
         self._taken_goals: list[Goal] = []
         # Emptied by the check that precedes the first round.
@@ -100,12 +100,12 @@ class ExportWorker(Worker):
             if self.topics.fatal_error:
                 raise self.topics.fatal_error
 
-    def _open(self) -> Topics:
+    def _open(self) -> TopicExports:
         kind = ManyTopics if self._selection.has_many else OneTopic
         with interruptible(), storage_errors():
             return kind(self._selection, self._settings, self.retries, self._changed.set)
 
-    def _update(self, topics: Topics) -> None:
+    def _update(self, topics: TopicExports) -> None:
         """Visits all topics: looks up their ends, hands them the new goals, and reports what they have reached."""
         new_goals = [goal for goal in self.open_goals() if goal not in self._taken_goals]
         if topics.needs_lookups(is_following=self.is_following) and (new_goals or time.monotonic() >= self._lookup_at):
@@ -125,19 +125,19 @@ class ExportWorker(Worker):
             goal.is_reached = goal not in awaited
         self._taken_goals = [goal for goal in self._taken_goals if not goal.is_reached]
 
-    def _look_up(self, topics: Topics) -> None:
+    def _look_up(self, topics: TopicExports) -> None:
         with interruptible(), waiting("the cluster to list its topics", after=SLOW_SECONDS):
             found = self._selection.look_up(topics.settings)
         self._lookup_at = time.monotonic() + min(max(self._commit_seconds, LOOKUP_SECONDS_MIN), LOOKUP_SECONDS_MAX)
         self.succeeded()
         topics.note(found)
 
-    def _schedule(self, topics: Topics) -> float:
+    def _schedule(self, topics: TopicExports) -> float:
         """Queues the topics that are due, those that have waited longest first. Returns when to schedule again."""
         now = time.monotonic()
         active = [topic for topic in topics.by_name.values() if topic.goals or self.is_following]
         active.sort(key=lambda topic: topic.began_at or 0)
-        times = {topic: at for topic in active if (at := topic.due_at(now, self._commit_seconds)) is not None}
-        self._queue.due = deque(topic for topic, at in times.items() if at <= now)
+        times = {topic: due for topic in active if (due := topic.due_at(now, self._commit_seconds)) is not None}
+        self._queue.due = deque(topic for topic, due in times.items() if due <= now)
         needs_lookups = topics.needs_lookups(is_following=self.is_following)
         return min([self._lookup_at if needs_lookups else now + LOOKUP_SECONDS_MAX, *times.values()])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
 from dataclasses import asdict
 from datetime import datetime
 from json import dumps
@@ -11,7 +12,8 @@ from typing import Any
 from headwater._display.html import counted
 from headwater._process.commands import FAILED
 from headwater._terminal import printable
-from headwater.lake._commits.erase import erase
+from headwater.lake._cli import DEFAULT_CONFIG
+from headwater.lake._commits.erase import Erasure, erase
 from headwater.lake._messages import listed
 from headwater.lake._status import TableStatus, status
 
@@ -26,22 +28,24 @@ def _erase(*, location: str, filter: str, json: bool, **options: Any) -> int:
     summary = f"{verb} {counted(done.rows, 'row')} in {counted(done.files, 'file')}"
     print(dumps(asdict(done), indent=2) if json else summary)
     if not options["dry_run"]:
-        if done.has_history:
-            print(
-                "note: earlier versions of the table keep such rows; `--purge` deletes these versions", file=sys.stderr
-            )
-        if done.may_have_orphans:
-            print(
-                "note: a killed export can leave files with such rows in a catalog's table, even after `--purge`; "
-                "Iceberg's `remove_orphan_files` deletes them",
-                file=sys.stderr,
-            )
-        print(
-            "note: the topic is unchanged, so `export --overwrite`, a rollback of the table, and records that are not "
-            "yet exported can bring such rows back",
-            file=sys.stderr,
-        )
+        for note in _notes(done):
+            print(f"note: {note}", file=sys.stderr)
     return 0
+
+
+def _notes(done: Erasure) -> Iterator[str]:
+    """Says where erased rows can remain."""
+    if done.has_history:
+        yield "earlier versions of the table keep such rows; `--purge` deletes these versions"
+    if done.may_have_orphans:
+        yield (
+            "a killed export can leave files with such rows in a catalog's table, even after `--purge`; "
+            "Iceberg's `remove_orphan_files` deletes them"
+        )
+    yield (
+        "the topic is unchanged, so `export --overwrite`, a rollback of the table, and records that are not yet "
+        "exported can bring such rows back"
+    )
 
 
 def _status(
@@ -53,8 +57,7 @@ def _status(
     complete_until: int | None = None,
     **options: Any,
 ) -> int:
-    # Kafka's default of one minute is too long at a terminal.
-    tables = status(location, cluster, config={"default.api.timeout.ms": 15_000} | config, **options)
+    tables = status(location, cluster, config=DEFAULT_CONFIG | config, **options)
     print(dumps(list(map(asdict, tables)), indent=2, default=datetime.isoformat) if json else _as_text(tables))
     if complete_until is None:
         return 0
