@@ -195,12 +195,10 @@ class Transfer:
         """Returns where the export would continue, also if it cannot load its table."""
         state = self._table.state if self._table else None
         if state and state.topic == self.topic:
-            return start_offsets_of(
-                self._plans.plan(Reading(partitions=state.reading.partitions), state.position.checkpoint)
-            )
-        return start_offsets_of(
-            self._plans.plan(Reading(partitions=self._plans.given.partitions), self.settings.read.start)
-        )
+            plan = self._plans.plan(Reading(partitions=state.reading.partitions), state.position.checkpoint)
+        else:
+            plan = self._plans.plan(Reading(partitions=self._plans.given.partitions), self.settings.read.start)
+        return start_offsets_of(plan)
 
     def _catch_up(self, table: Table) -> None:
         if self._must_overwrite and table.state:
