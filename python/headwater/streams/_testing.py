@@ -17,7 +17,7 @@ from headwater.streams._operators.order import REMOVALS
 from headwater.streams._operators.rows import KEY, RESULT, TIME, record_key, require_columns
 from headwater.streams._operators.store import Store
 from headwater.streams._operators.tables import ChangeSource
-from headwater.streams._operators.task import JobPlan, Task, take_records
+from headwater.streams._operators.task import JobPlan, Task, deliver
 from headwater.streams._runner.topics import Settings
 
 
@@ -55,8 +55,8 @@ def run(
             if len(replaced):
                 results[:] = [pl.concat(results).join(replaced, on=RESULT, how="anti", maintain_order="left")]
         results.append(done.rows[node])
-        if moved := take_records(output, plan.repartitions):
-            step(moved[0])
+        if deliver(output, {0: task}, plan.repartitions):
+            step({})
 
     slices = (_records(source, frames, plan).iter_slices(settings.batch_size) for source in plan.sources)
     for batches in zip_longest(*slices):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import io
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, cast
 
 import polars as pl
@@ -13,7 +13,7 @@ from headwater._headwater import key_columns, unchanged_fields
 from headwater._sources.names import EVENT_FIELDS, OPERATION, SOURCE_TIME, TRUNCATE, UPSERT
 from headwater._sources.order import Order, Truncation
 from headwater.errors import MisuseError
-from headwater.streams._operators.node import REASON, Node, Output, Step
+from headwater.streams._operators.node import REASON, Node, Output, Parcel, Step
 from headwater.streams._operators.order import (
     CHANGED,
     PLACE,
@@ -388,7 +388,7 @@ class TableSource(Source):
 
 
 class Repartition(Node):
-    """Moves rows to the partition of their new key, as chunks of Arrow IPC with their hidden columns.
+    """Moves rows to the partition of their new key. Its topic has them as chunks of Arrow IPC with the hidden columns.
 
     A chunk also has the headers of its rows, if there are any and an output needs them.
 
@@ -409,8 +409,8 @@ class Repartition(Node):
     def inputs(self) -> list[Node]:
         return [self]
 
-    def chunks(self, step: Step, rows: pl.DataFrame, count: int) -> dict[int, list[bytes]]:
-        """Returns the encoded rows for each partition that gets some."""
+    def parts(self, step: Step, rows: pl.DataFrame, count: int) -> dict[int, pl.DataFrame]:
+        """Returns the rows for each partition that gets some."""
         if self.updaters:
             removals = exchange_destinations(step, self, rows, self.key).with_columns(pl.lit(True).alias(_IS_REMOVAL))
             # A removal stays next to its new row, so that both usually arrive in the same step.
@@ -420,8 +420,7 @@ class Repartition(Node):
         if rows.is_empty():
             return {}
         rows = rows.with_columns(unsigned_zero(pl.col(name)) for name in self.key if rows[name].dtype.is_float())
-        parts = self._split(rows.with_columns(self._new_record_key()), count)
-        return {partition: list(_encoded(part)) for partition, part in parts.items()}
+        return self._split(rows.with_columns(self._new_record_key()), count)
 
     def _new_record_key(self) -> pl.Expr:
         return pl.col(KEY) if self.is_windowed or KEY in self.key else record_key(self.schema, self.key)
@@ -430,16 +429,32 @@ class Repartition(Node):
         rows = rows.with_columns(partitions_of(rows, self.key, count).alias("@@to"))
         return {at: part for (at,), part in rows.partition_by("@@to", as_dict=True, include_key=False).items()}
 
-    def rows(self, step: Step, chunks: pl.Series) -> pl.DataFrame:
-        """Decodes chunks. Puts their removals into `step.replaced`, and omits rows that a later removal cancels."""
-        frames = [step.headers.take(pl.read_ipc_stream(io.BytesIO(chunk))) for chunk in chunks if chunk]
-        rows = pl.concat(frames or [self.empty])
+    def rows(self, step: Step, parts: Sequence[pl.DataFrame]) -> pl.DataFrame:
+        """Joins parts. Puts their removals into `step.replaced`, and omits rows that a later removal cancels."""
+        rows = pl.concat([step.headers.take(part) for part in parts] or [self.empty])
         if _IS_REMOVAL not in rows:
             return rows
         step.replaced[self] = rows.filter(_IS_REMOVAL)[[RESULT, *self.key]]
         numbered = rows.with_row_index(_ROW, 1)
         removed_at = pl.when(_IS_REMOVAL).then(_ROW).otherwise(0).max().over(RESULT)
         return numbered.filter(pl.col(_ROW) > removed_at)[self.empty.columns]
+
+
+def encode_parcels(parcels: Iterable[tuple[int, Parcel]]) -> pl.DataFrame:
+    """Returns the records of a repartition topic for parcels and their partitions."""
+    records = []
+    for partition, parcel in parcels:
+        if isinstance(parcel, str):
+            records.append((partition, parcel, b""))
+        else:
+            records += [(partition, "", chunk) for chunk in _encoded(parcel)]
+    return pl.DataFrame(records, ["partition", "key", "value"], orient="row")
+
+
+def decode_parcels(records: pl.DataFrame) -> list[Parcel]:
+    """Returns the parcels in the records of a repartition topic."""
+    pairs = records[[KEY, "value"]].iter_rows()
+    return [note.decode() if note else pl.read_ipc_stream(io.BytesIO(chunk)) for note, chunk in pairs if note or chunk]
 
 
 def _encoded(rows: pl.DataFrame) -> Iterator[bytes]:

@@ -53,12 +53,18 @@ class LateRows(NamedTuple):
     unchosen_grace: str | None = None
 
 
+# What a task sends through a repartition: rows, or a note with its watermark.
+Parcel = pl.DataFrame | str
+
+
 @dataclass
 class Output:
     """The records of one transaction, by topic. Their columns are arguments of `send_arrow`, or `ORIGIN`."""
 
     dead_letters: str | None = None
     records: list[tuple[str, pl.DataFrame]] = field(default_factory=list)
+    # For each repartition, the receiving partitions and what they get. `deliver` empties this.
+    parcels: dict[Node, list[tuple[int, Parcel]]] = field(default_factory=dict)
     # What becomes dead letters, with the columns `ORIGIN`, `REASON`, `key` and `value`.
     rejected: list[pl.DataFrame] = field(default_factory=list)
     counts: Counter[str] = field(default_factory=Counter)

@@ -65,8 +65,8 @@ class OutputRepartition(Repartition):
         self.label = "by record key"
         self._record_key = _record_key(results, key)
 
-    def chunks(self, step: Step, rows: pl.DataFrame, count: int) -> dict[int, list[bytes]]:
-        return super().chunks(step, rows.with_columns(self._record_key), count)
+    def parts(self, step: Step, rows: pl.DataFrame, count: int) -> dict[int, pl.DataFrame]:
+        return super().parts(step, rows.with_columns(self._record_key), count)
 
 
 class Sink(Node):

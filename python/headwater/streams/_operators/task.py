@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 
@@ -13,28 +12,14 @@ import polars as pl
 from headwater.errors import MisuseError
 from headwater.streams._errors import RESET_HINT, StateError
 from headwater.streams._operators.headers import HEADERS
-from headwater.streams._operators.inputs import Repartition, Source, TableSource
-from headwater.streams._operators.node import Node, Output, Step
+from headwater.streams._operators.inputs import Repartition, Source, TableSource, decode_parcels, encode_parcels
+from headwater.streams._operators.node import Node, Output, Parcel, Step
 from headwater.streams._operators.outputs import OutputRepartition, Sink
-from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, END, KEY, START, TIME, describe_columns
+from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, END, START, TIME, describe_columns
 from headwater.streams._operators.store import Store
 from headwater.streams._operators.tables import ChangeSource
 
 _FORMAT = "4"
-# The input of a step, by partition and node.
-Records = defaultdict[int, dict[Node, pl.DataFrame]]
-
-
-def take_records(output: Output, repartitions: Sequence[Repartition]) -> Records:
-    """Removes the records of these repartition topics from the output, and returns them as a reader would."""
-    records: Records = defaultdict(dict)
-    for node in repartitions:
-        if sent := [rows for topic, rows in output.records if topic == node.topic]:
-            output.records = [(topic, rows) for topic, rows in output.records if topic != node.topic]
-            parts = pl.concat(sent).rename({"key": KEY}).partition_by("partition", as_dict=True)
-            for (partition,), part in parts.items():
-                records[partition][node] = part
-    return records
 
 
 def require_known_format(stored: Mapping[str, str]) -> None:
@@ -179,6 +164,8 @@ class Task:
         self.checkpoint = Checkpoint()
         self.has_stored_definition = False
         self.has_closed_windows = False
+        # What `deliver` has handed over for the next step.
+        self.inbox: dict[Node, list[Parcel]] = {}
         # The markers that the next step sends for its idle partitions.
         self._markers: dict[Node, pl.DataFrame] = {}
 
@@ -226,7 +213,7 @@ class Task:
                 watermarks[node] = self.clock(node)
             elif isinstance(node, Repartition):
                 self._send(node, batches[0], step)
-                rows[node] = self._receive(node, records[node], step) if node in records else node.empty
+                rows[node] = self._receive(node, records.get(node), step)
                 watermarks[node] = min(self.checkpoint.received.get(node.name, [START]))
             else:
                 # A node with state also runs without new rows, because the watermark may expire some of its own.
@@ -251,28 +238,48 @@ class Task:
         return rows
 
     def _send(self, node: Repartition, rows: pl.DataFrame, step: Step) -> None:
-        """Writes the rows, and after them the watermark, which also goes to the partitions that get no rows."""
+        """Sends the rows, and after them the watermark, which also goes to the partitions that get no rows."""
         if node in self.plan.with_headers and (headers := step.headers.of(rows)) is not None:
             rows = rows.with_columns(headers)
-        chunks = node.chunks(step, rows, self.plan.count)
-        records = []
-        for partition, encoded in chunks.items():
-            records += [(partition, "", chunk) for chunk in encoded]
-        if node in self.plan.timed and (records or step.watermark > self.clock(node)):
+        parcels: list[tuple[int, Parcel]] = list(node.parts(step, rows, self.plan.count).items())
+        if node in self.plan.timed and (parcels or step.watermark > self.clock(node)):
             self.checkpoint.clocks[node.name] = step.watermark
             note = json.dumps([self.partition, step.watermark, self.checkpoint.newest])
-            records += [(partition, note, b"") for partition in range(self.plan.count)]
-        if records:
-            step.output.records.append((node.topic, pl.DataFrame(records, ["partition", "key", "value"], orient="row")))
+            parcels += [(partition, note) for partition in range(self.plan.count)]
+        if parcels:
+            step.output.parcels.setdefault(node, []).extend(parcels)
 
-    def _receive(self, node: Repartition, records: pl.DataFrame, step: Step) -> pl.DataFrame:
-        for note in filter(None, records[KEY]):
-            sender, watermark, newest = json.loads(note)
-            watermarks = self.checkpoint.received.setdefault(node.name, [START] * self.plan.count)
-            watermarks[sender] = watermark
-            self._hear(newest)
-        return node.rows(step, records["value"])
+    def _receive(self, node: Repartition, records: pl.DataFrame | None, step: Step) -> pl.DataFrame:
+        parcels = [] if records is None else decode_parcels(records)
+        parts = []
+        for parcel in parcels + self.inbox.pop(node, []):
+            if isinstance(parcel, str):
+                sender, watermark, newest = json.loads(parcel)
+                watermarks = self.checkpoint.received.setdefault(node.name, [START] * self.plan.count)
+                watermarks[sender] = watermark
+                self._hear(newest)
+            else:
+                parts.append(parcel)
+        return node.rows(step, parts)
 
     def _hear(self, newest: Mapping[str, int]) -> None:
         for name, time in newest.items():
             self.checkpoint.newest[name] = max(time, self.checkpoint.newest.get(name, START))
+
+
+def deliver(output: Output, tasks: Mapping[int, Task], bypassed: Collection[Node]) -> set[int]:
+    """Turns the parcels of an output into records, or hands those of `bypassed` repartitions straight to their tasks.
+
+    Returns the partitions of these tasks, which need another step.
+    """
+    receivers = set()
+    for node, parcels in output.parcels.items():
+        assert isinstance(node, Repartition)
+        if node not in bypassed:
+            output.records.append((node.topic, encode_parcels(parcels)))
+            continue
+        for partition, parcel in parcels:
+            tasks[partition].inbox.setdefault(node, []).append(parcel)
+            receivers.add(partition)
+    output.parcels.clear()
+    return receivers

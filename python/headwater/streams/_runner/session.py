@@ -13,6 +13,8 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 
+import polars as pl
+
 from headwater._clients.types import GroupMetadata, OffsetAndMetadata
 from headwater._headwater import Admin
 from headwater._runtime.waits import Obstacle
@@ -23,7 +25,7 @@ from headwater.streams._operators.node import Node, Output
 from headwater.streams._operators.rows import START
 from headwater.streams._operators.store import Store
 from headwater.streams._operators.tables import ChangeSource
-from headwater.streams._operators.task import JobPlan, Records, Task, take_records
+from headwater.streams._operators.task import JobPlan, Task, deliver
 from headwater.streams._runner.changelog import Restoration, changes
 from headwater.streams._runner.definition import Start
 from headwater.streams._runner.progress import waiting_for_cluster
@@ -37,6 +39,8 @@ _IDLE_CHECK_SECONDS = 0.5
 _OUTAGE_SECONDS = 2
 # Tables are also read without a batch. Otherwise compaction could remove a tombstone before it is applied.
 _TABLE_READ_SECONDS = 5
+# The input of a step, by partition and node.
+Records = dict[int, dict[Node, pl.DataFrame]]
 
 
 class Session:
@@ -234,13 +238,12 @@ class Session:
         while due:
             for partition in sorted(due):
                 task = self.tasks[partition]
-                step = task.step(records[partition], tables, output, self._settings.state_bytes_max)
+                step = task.step(records.pop(partition, {}), tables, output, self._settings.state_bytes_max)
                 self._mark_idle_tables(task, step.awaited_times)
                 output.records += [(self._settings.changelog, rows) for rows in changes(task)]
             self._require_memory()
             changed |= due
-            records = take_records(output, bypassed)
-            due = set(records)
+            due = deliver(output, self.tasks, bypassed)
         return [self.tasks[partition] for partition in sorted(changed)]
 
     def _can_bypass(self, node: Repartition) -> bool:
