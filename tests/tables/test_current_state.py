@@ -54,6 +54,7 @@ def current(target: Any, topic: str, where: str = "true", **options: Any) -> lis
     ],
 )
 def test_random_changes(broker: Any, topic: str, tmp_path: Path, monkeypatch: Any, options: Any) -> None:
+    monkeypatch.setattr("headwater._scans.state._PENDING_BYTES_MIN", 1)
     monkeypatch.setattr(changes, "PENDING_BYTES_MIN", 0)
     rng = random.Random(1)
     table = {}
@@ -239,7 +240,7 @@ def test_memory_depends_on_the_keys(broker: Any, topic: str, monkeypatch: pytest
     used = list[int]()
     batches = TopicSource.batches
     monkeypatch.setattr(TopicSource, "batches", measured)
-    monkeypatch.setattr(changes, "PENDING_BYTES_MIN", 200_000)
+    monkeypatch.setattr("headwater._scans.state._PENDING_BYTES_MIN", 200_000)
     assert len(Topic(topic, broker).to_arrow(value_format="bytes", current_state=True, batch_size=100)) == 20
     assert max(used) - used[0] < 1_000_000
 
@@ -253,7 +254,7 @@ def test_each_change_is_compared_a_few_times_however_many_keys_there_are(
         producer.send_arrow(topic, pa.table({"id": numbers, "n": range(count)}), key="id")
     compared = []
     last_rows = changes.last_rows
-    monkeypatch.setattr(changes, "PENDING_BYTES_MIN", 1)
+    monkeypatch.setattr("headwater._scans.state._PENDING_BYTES_MIN", 1)
     monkeypatch.setattr(changes, "last_rows", lambda rows: compared.append(len(rows)) or last_rows(rows))
     state = headwater.scan(topic, broker, current_state=True, batch_size=100).to_arrow()
     assert sorted(state["n"].to_pylist()) == list(range(count // 4, count))

@@ -37,6 +37,8 @@ from headwater._sources.pushdown import ALL, Where
 from headwater._sources.source import BATCH_ROWS_MAX, Source
 from headwater.errors import MisuseError, OffsetError
 
+# Each reduction compares all keys again. A scan can afford more memory than an export, which may have many topics.
+_PENDING_BYTES_MIN = 64 << 20
 _UNOPENED_EVENTS = (
     'for the change events in a table of `lake`, export to a new one with `envelope="debezium"` or `envelope="none"`'
 )
@@ -151,7 +153,7 @@ class CurrentState(ProjectedSource):
         kept = [name for name in part.columns if name in columns or name not in (ACTION, *raw)]
 
         order = Order(self._topic, max(plan.ranges, default=0) + 1, self._on_unknown_order, warn)
-        changes = Changes(plan, order)
+        changes = Changes(plan, order, pending_bytes_min=_PENDING_BYTES_MIN)
         changes.add(pa.Table.from_batches([], pa.schema(part)).select(kept), pa.array([], pa.string()))
         for batch in part.batches():
             rows = pa.record_batch(batch)
@@ -162,7 +164,9 @@ class CurrentState(ProjectedSource):
         if not self._first_read:
             changes.check_compaction("a new scan without `end` has all rows")
         state = changes.finish()
-        state = changes.without_placeholders(state.filter(pc.invert(state[IS_DELETED])))
+        if pc.any(state[IS_DELETED]).as_py():
+            state = state.filter(pc.invert(state[IS_DELETED]))
+        state = changes.without_placeholders(state)
         self._check_complete(state)
         return state
 

@@ -128,7 +128,10 @@ class Changes:
         order: Order,
         truncations: Iterable[Truncation] = (),
         has_key_schemas: bool | None = None,
+        *,
+        pending_bytes_min: int | None = None,
     ) -> None:
+        self._pending_bytes_min = pending_bytes_min or PENDING_BYTES_MIN
         self._plan = plan
         self._order = order
         self._topic = plan.topic
@@ -168,7 +171,7 @@ class Changes:
         self._record_counts.update(_counts(rows[record.partition]))
         self._pending.append(rows)
         self._pending_bytes += rows.nbytes
-        if self._pending_bytes > max(PENDING_BYTES_MIN, self.nbytes):
+        if self._pending_bytes > max(self._pending_bytes_min, self.nbytes):
             self._reduce()
 
     def check_compaction(self, remedy: str) -> None:
