@@ -440,6 +440,8 @@ def test_a_job_forgets_a_deletion_when_all_partitions_have_passed_it(
     pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("headwater.streams._operators.inputs.PROGRESS_OFFSETS", 5)
+    # Otherwise the empty partition would count as idle, as in the next test.
+    monkeypatch.setattr("headwater.streams._runner.session.Session._mark_idle_tables", lambda *_: None)
     create(pipeline, 2)
     job = streams.Job(pipeline.name, pipeline.target)
     job.table(pipeline.name, "id long", key="id").to(f"{pipeline.name}-out")
