@@ -335,9 +335,10 @@ def test_no_partition_gets_more_than_its_retention_in_bytes(broker, partitioner)
     assert headwater.copy(topic, broker, to, partitioner=partitioner, end=100).records == 300
 
 
-def test_the_topic_of_the_positions_is_no_target(broker, topic):
-    with pytest.raises(MisuseError, match="stores the positions"):
-        headwater.copy(topic, broker, "headwater-copies")
+@pytest.mark.parametrize("to", ["headwater-copies", "_schemas", "__consumer_offsets", "_connect-a.position"])
+def test_a_topic_with_state_is_no_target(broker, topic, to):
+    with pytest.raises(MisuseError, match="holds the state"):
+        headwater.copy(topic, broker, to)
 
 
 @pytest.mark.parametrize(

@@ -9,15 +9,26 @@ from datetime import UTC, datetime
 
 from headwater._display import status_line
 from headwater._headwater import Admin, SchemaComparison, TableRows, bytes_by_partition, span_of_records
+from headwater._runtime.topics import without_private_topics
 from headwater.errors import AuthorizationError, MisuseError
 
 # Few topics have a shorter retention.
 _UNKNOWN_RETENTION_MS = 3_600_000
 # About what a log stores for a record besides its key, its value and its headers.
 _RECORD_BYTES = 10
+_OF_CLUSTER = ("_schemas", "__consumer_offsets", "__transaction_state", "__share_group_state")
 _NEW_TIMESTAMPS = "give the records the current time with `new_timestamps`"
 
 Check = Callable[[TableRows], None]
+
+
+def check_target(topic: str, topics: Iterable[str]) -> None:
+    """Refuses a topic whose records are the state of a program. Appended records would damage that state."""
+    if topic in _OF_CLUSTER or topic not in without_private_topics([topic, *topics]):
+        raise MisuseError(
+            f"`{topic}` holds the state of the cluster, a job, a pipeline or a copy, which other records would damage",
+            hint="choose another target, or move a whole cluster with `headwater clone` or `headwater backup`",
+        )
 
 
 def settings_of(admin: Admin, topic: str) -> dict[str, str]:

@@ -13,7 +13,7 @@ from headwater._clients.read_options import ReadOptions, check_on_unknown_order
 from headwater._clients.types import ClusterLike, ClusterOrFiles, Position
 from headwater._copy import checkpoints
 from headwater._copy.checkpoints import Checkpoint
-from headwater._copy.checks import Check, Schemas, Timestamps, check_size, settings_of
+from headwater._copy.checks import Check, Schemas, Timestamps, check_size, check_target, settings_of
 from headwater._copy.merging import check_key_order, merged
 from headwater._copy.progress import CopyProgress
 from headwater._copy.sources import Records, Step, TopicRecords, raw_plan
@@ -91,8 +91,6 @@ def copy(
     """
     check_topic_name("topic", topic, _EXAMPLE)
     check_topic_name("to", to, _EXAMPLE)
-    if to == checkpoints.TOPIC:
-        raise MisuseError(f"`{to}` stores the positions of copies", hint="choose another target")
     if partitioner not in (None, *_PARTITIONERS):
         problem = f"`partitioner` expects `murmur2_random` or `consistent_random`, got {partitioner!r}"
         raise MisuseError(problem, hint="they are those of Java and of librdkafka", arguments={"partitioner": None})
@@ -121,9 +119,11 @@ def copy(
         stack.enter_context(notebook.quiet(only_progress=True))
         admin = stack.enter_context(target.admin())
         records = stack.enter_context(closing(_open(topic, origin, options)))
+        topics = admin.list_topics(internal=True)
+        check_target(to, topics)
         # Only a copy whose range exists creates its target.
         first = None
-        if to not in admin.list_topics(internal=True):
+        if to not in topics:
             first = records.pin(None)
             ensure_topic(admin, to, len(first.end), None)
         described = admin.describe_topic(to)
