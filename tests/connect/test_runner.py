@@ -216,6 +216,16 @@ def test_the_command(tmp_path, monkeypatch):
 
 
 @pytest.mark.long
+def test_the_command_prints_a_warning_once(tmp_path, broker, topic):
+    (folder := tmp_path / "in").mkdir()
+    (folder / "notes.xyz").touch()
+    file = tmp_path / "pipelines.toml"
+    file.write_text(f"[once]\ntype = 'file-source'\npath = '{folder}'\ntopic = '{topic}'")
+    done = server.headwater("connect", "run", str(file), "-b", broker.bootstrap_servers)
+    assert (done.stdout + done.stderr).count(b"ignoring files") == 1
+
+
+@pytest.mark.long
 def test_a_failed_pipeline_that_has_left_the_file_can_be_cleared(tmp_path, monkeypatch):
     (file := tmp_path / "pipelines.toml").touch()
     with headwater.Broker(config=server.QUICK_GROUPS) as broker:

@@ -6,7 +6,7 @@ import logging
 import sys
 from collections.abc import Sequence
 from contextlib import closing
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from json import dumps
 from pathlib import Path
 from typing import Any
@@ -49,7 +49,11 @@ def main(
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s")
     logging.getLogger("headwater.connect").setLevel(logging.INFO)
     runner = connect.Runner(pipelines, cluster, config=config)
-    _print(runner.run() if follow else runner.catch_up(), json)
+    statuses = runner.run() if follow else runner.catch_up()
+    if not json:
+        # The log has shown the warnings.
+        statuses = connect.Statuses({name: replace(each, warnings=[]) for name, each in statuses.items()})
+    _print(statuses, json)
     return 0
 
 
