@@ -115,6 +115,19 @@ def test_other_spellings_and_json_within_json(rest):
         assert offsets(rest, topic, filter=condition) == [0], condition
 
 
+def test_a_download_stops_at_a_misspelled_field_of_its_filter(rest):
+    topic = rest.topic()
+    path = f"topics/{topic}/records.jsonl"
+    assert rest.send("GET", path, params={"filter": "citty = Rome"}).ok
+    rest.produce(topic, '{"id": 1}', '{"id": 2, "city": "Rome"}')
+    error = rest.fails(400, "GET", path, params={"filter": "citty = Rome"})
+    assert "tests the field `citty`" in error["message"]
+    assert "`citty?`" in error["hint"]
+    for text, rows in [("city = Rome", 1), ("city = Oslo", 0), ("citty? = Rome", 0)]:
+        response = rest.send("GET", path, params={"filter": text})
+        assert (response.status_code, len(response.text.splitlines())) == (200, rows)
+
+
 def test_a_filter_compares_instants_and_decodes(rest, broker):
     topic = rest.topic()
     rest.produce(topic, *(json.dumps({"at": at}) for at in ("2026-07-01T11:00:00+02:00", "2026-07-01T10:30:00Z")))

@@ -28,6 +28,7 @@ use super::file::encodings;
 use super::footer::use_type_order;
 use crate::scans::error::ScanError;
 use crate::scans::extent::Extent;
+use crate::scans::filter_check::find_fields;
 use crate::scans::inference::InferenceScan;
 use crate::scans::plan::ScanPlan;
 use crate::scans::read_cache::ReadCache;
@@ -87,6 +88,9 @@ pub enum DownloadError {
     /// The columns are invalid.
     #[error(transparent)]
     Columns(#[from] ProjectionError),
+    /// No record has a field of the filter, so it may be misspelled.
+    #[error("{0}")]
+    UnseenField(Explanation),
     /// Choose [`BytesAsText::Base64`] for this column.
     #[error("the column `{0}` has bytes that are not UTF-8")]
     NotText(String),
@@ -106,6 +110,7 @@ impl Explain for DownloadError {
         match self {
             Self::Scan(error) => error.explain(),
             Self::Columns(error) => error.explain(),
+            Self::UnseenField(problem) => problem.clone(),
             Self::TooLarge(what) => {
                 format!("{what} is too large for this format").with_hint("download Arrow, or fewer columns")
             }
@@ -154,6 +159,12 @@ impl Download {
         let extent = Extent { skips_deleted: false, ..Extent::of(&plan, &mut *source)? };
         let mut warnings = extent.warnings();
         plan.extent = Some(Arc::new(extent));
+        if let Some(selector) = plan.selector.as_ref().filter(|one| !one.search().has_seen_fields()) {
+            find_fields(selector, &plan, &mut *source, &mut ReadCache::default())?;
+            if let Some(problem) = selector.search().unseen_field() {
+                return Err(DownloadError::UnseenField(problem));
+            }
+        }
         plan.projection = match known {
             Some(projection) if table.columns.is_none() => projection.rejecting_tombstones(),
             Some(projection) => projection,

@@ -7,9 +7,11 @@ use super::error::ScanError;
 use super::peek;
 use super::plan::ScanPlan;
 use super::progress::Activity;
+use super::read_cache::ReadCache;
 use super::records::Records;
 use super::sample::Sample;
 use super::table::unless_unreadable;
+use crate::sources::TopicSource;
 use crate::tables::decoder::BatchLimits;
 use crate::tables::selector::Selector;
 
@@ -39,14 +41,24 @@ impl Records {
             return Ok(());
         }
         self.pass(Activity::Searching, |plan, source, read_cache| {
-            let extent = plan.extent_in(source)?;
-            let plan = ScanPlan {
-                selector: Some(selector.finding_fields()),
-                limits: BatchLimits { rows: 1, ..plan.limits },
-                projection: peek::value_columns(),
-                ..plan.clone()
-            };
-            peek::read(&plan, &extent, &extent.ranges(), source, read_cache, &mut |_, _| Ok(false))
+            find_fields(selector, plan, source, read_cache)
         })
     }
+}
+
+/// Shows the records of `plan` to the search, until it has seen all fields of its filter.
+pub(crate) fn find_fields(
+    selector: &Selector,
+    plan: &ScanPlan,
+    source: &mut dyn TopicSource,
+    read_cache: &mut ReadCache,
+) -> Result<(), ScanError> {
+    let extent = plan.extent_in(source)?;
+    let plan = ScanPlan {
+        selector: Some(selector.finding_fields()),
+        limits: BatchLimits { rows: 1, ..plan.limits },
+        projection: peek::value_columns(),
+        ..plan.clone()
+    };
+    peek::read(&plan, &extent, &extent.ranges(), source, read_cache, &mut |_, _| Ok(false))
 }

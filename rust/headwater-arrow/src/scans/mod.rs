@@ -14,7 +14,7 @@ pub(crate) mod compaction;
 pub(crate) mod error;
 pub(crate) mod expiry;
 pub(crate) mod extent;
-mod filter_check;
+pub(crate) mod filter_check;
 mod history;
 pub(crate) mod host;
 pub(crate) mod inference;

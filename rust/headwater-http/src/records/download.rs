@@ -249,6 +249,7 @@ impl From<DownloadError> for Error {
     fn from(error: DownloadError) -> Self {
         match error {
             DownloadError::Scan(error) => error.into(),
+            DownloadError::UnseenField(problem) => Self::invalid(problem),
             DownloadError::TooLarge(_) => Self::unprocessable(error),
             DownloadError::NotText(_) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, "NOT_TEXT", error)
                 .hint("add `encoding=base64`, or download Arrow or Parquet"),
