@@ -24,6 +24,7 @@ mod schemas;
 mod selection;
 mod source;
 mod status;
+mod together;
 
 pub use backup::administration::Administration;
 pub use backup::{

@@ -32,7 +32,7 @@ pub(crate) use mirrors::follow_mirrors;
 use replace::Replacement;
 pub(crate) use replace::{NewLog, Replacements};
 pub(crate) use role_changes::RoleChanges;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::Cluster;
@@ -66,6 +66,8 @@ pub(crate) struct Reconciler {
     /// The topics with replicas that are not in the list of created ones, because the log or the list could not be
     /// written.
     incomplete: BTreeSet<Uuid>,
+    /// Limits the logs that are created concurrently, over all topics.
+    creations: Semaphore,
 }
 
 /// Opens the logs on disk and builds the first partition table. The metadata must include the registration of this
@@ -128,7 +130,13 @@ pub(crate) async fn open_partitions(
         }
     };
     let mut logs = log_load_failures(&context, context.partitions.log_dir.load(placement_of).await?);
-    let mut reconciler = Reconciler { context, created, image: image.clone(), incomplete: BTreeSet::new() };
+    let mut reconciler = Reconciler {
+        context,
+        created,
+        image: image.clone(),
+        incomplete: BTreeSet::new(),
+        creations: Semaphore::new(CREATIONS_AT_ONCE),
+    };
     let mut topics = Vec::new();
     for topic in image.topics.iter() {
         topics.push(reconciler.build_entry(&image, topic, None, &mut logs).await);
@@ -275,11 +283,13 @@ impl Reconciler {
         self.remove(&removed, &table).await;
         let mut entries: Vec<_> =
             table.topics().filter(|entry| !topics.contains(&entry.id)).cloned().collect();
+        let mut builds = Vec::new();
         for topic in topics.iter().filter_map(|id| image.topics.by_id(*id)) {
-            let entry =
-                self.build_entry(image, topic, table.topic_by_id(topic.id), &mut HashMap::new()).await;
-            entries.push(entry);
+            let this = &*self;
+            let entry = table.topic_by_id(topic.id);
+            builds.push(async move { this.build_entry(image, topic, entry, &mut HashMap::new()).await });
         }
+        entries.extend(stream::iter(builds).buffered(CREATIONS_AT_ONCE).collect::<Vec<_>>().await);
         self.publish(entries).await;
         let table = self.context.partitions.table();
         let online = topics.iter().filter_map(|id| table.topic_by_id(*id)).flat_map(|entry| entry.online());
@@ -528,6 +538,7 @@ impl Reconciler {
             }
             other => other,
         };
+        let _permit = self.creations.acquire().await;
         let created: Result<Log, OpenError> = self.context.env.blocking(create).await;
         created.map_err(|error| {
             tracing::error!(topic = %topic.name, partition = index, %error, "cannot create the log");

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use headwater_client::Origin;
 use headwater_client::mirror::{Change, MirrorDescription, MirrorState};
 use headwater_error::{Explain, Explanation};
@@ -26,6 +27,7 @@ use crate::promotion::make_writable;
 use crate::schemas::Scope;
 use crate::source::SourceTopic;
 use crate::status::{Report, describe};
+use crate::together::{Steps, TOPICS_AT_ONCE, together};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(5);
 const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(50);
@@ -210,13 +212,17 @@ impl<'a> Rounds<'a> {
         let offline = context.source.offline_topics();
         let stopped = self.refused.keys().chain(&offline).take(STOPPED_TOPICS_MAX);
         let stopped = Vec::from_iter(stopped.map(|name| context.options.target_name(name)));
+        let mut steps: Steps<'_> = Vec::new();
         for topic in self.topics.values_mut() {
             if discovery == Step::Done && context.role != Role::Promoter {
                 topic.notes.stopped_topics.clone_from(&stopped);
             }
-            topic.update(context).await?;
-            topic.add_partitions(context).await?;
+            steps.push(Box::pin(async move {
+                topic.update(context).await?;
+                topic.add_partitions(context).await
+            }));
         }
+        together(steps).await?;
         if !context.job.follows() && !self.topics.is_empty() {
             self.points.take(context, &self.topics).await?;
         }
@@ -224,10 +230,8 @@ impl<'a> Rounds<'a> {
     }
 
     async fn attach_partitions(&mut self) -> Result<()> {
-        for topic in self.topics.values_mut() {
-            topic.attach(self.context).await?;
-        }
-        Ok(())
+        together(self.topics.values_mut().map(|topic| Box::pin(topic.attach(self.context)) as _).collect())
+            .await
     }
 
     async fn mirrors_of(&self, topics: Vec<&String>) -> Result<BTreeMap<String, MirrorDescription>> {
@@ -307,6 +311,7 @@ impl<'a> Rounds<'a> {
         let existing = self.mirrors_of(found.iter().map(|topic| &topic.name).collect()).await?;
         let circular = Box::pin(topic::circular(context, &ids, &found)).await?;
         self.refused.clear();
+        let mut claims = Vec::new();
         for topic in found {
             let name = topic.name.clone();
             let existing = existing.get(&options.target_name(&topic.name));
@@ -331,13 +336,22 @@ impl<'a> Rounds<'a> {
             // A recreated topic must not keep a restarted mirror from copying the others.
             let is_restart =
                 job.follows() && existing.is_some_and(|one| one.mirror.source.cluster_id == ids.source);
-            match Box::pin(Topic::claim(context, &ids, topic, existing, is_first)).await {
-                Ok(topic) => drop(self.topics.insert(name, topic)),
-                Err(Error::Conflict(reason)) if is_restart => drop(self.refused.insert(name, reason)),
-                Err(error) if is_first || error.is_temporary() => return Err(error),
-                Err(error) => drop(self.refused.insert(name, error.explain())),
-            }
+            let claim = Topic::claim(context, &ids, topic, existing, is_first);
+            claims.push(Box::pin(async move { (name, is_restart, claim.await) }));
         }
+        for chunk in claims.chunks_mut(TOPICS_AT_ONCE) {
+            let mut failure = None;
+            for (name, is_restart, claimed) in join_all(chunk).await {
+                match claimed {
+                    Ok(topic) => drop(self.topics.insert(name, topic)),
+                    Err(Error::Conflict(reason)) if is_restart => drop(self.refused.insert(name, reason)),
+                    Err(error) if is_first || error.is_temporary() => failure = failure.or(Some(error)),
+                    Err(error) => drop(self.refused.insert(name, error.explain())),
+                }
+            }
+            failure.map_or(Ok(()), Err)?;
+        }
+        drop(claims);
         if is_first {
             job.update(|progress| progress.state = "running");
         }
@@ -352,14 +366,15 @@ impl<'a> Rounds<'a> {
         }
         let names = Vec::from_iter(self.topics.keys().map(String::as_str));
         let found = self.context.source.origins(&names).await?;
+        let mut steps: Steps<'_> = Vec::new();
         for topic in self.topics.values_mut() {
             let Some(reported) = found.get(&topic.source.id) else { continue };
             let origins = Origin::updated(&topic.mirror.source_origins, reported);
             if origins != topic.mirror.source_origins {
-                topic.alter(self.context, Change::Origins(origins)).await?;
+                steps.push(Box::pin(topic.alter(self.context, Change::Origins(origins))));
             }
         }
-        Ok(())
+        together(steps).await
     }
 
     async fn copy_schemas(&mut self, discovery: Step) -> Result<()> {
@@ -382,10 +397,12 @@ impl<'a> Rounds<'a> {
         };
         let problems = subjects.problems();
         if discovery == Step::Done {
+            let mut steps: Steps<'_> = Vec::new();
             for topic in self.topics.values_mut() {
                 topic.notes.schema_problems.clone_from(&problems);
-                topic.store_notes(context).await?;
+                steps.push(Box::pin(topic.store_notes(context)));
             }
+            together(steps).await?;
         }
         outcome
     }
@@ -429,22 +446,27 @@ impl<'a> Rounds<'a> {
 
     /// Stores the progress of the topics for which that is due.
     async fn store_due_progress(&mut self) -> Result<()> {
-        for topic in self.topics.values_mut() {
+        let now = self.context.job.env().now();
+        let is_due = |topic: &Topic| {
             let interval_ms = (topic.source.delete_retention_ms() / 4).clamp(0, PROGRESS_INTERVAL_MS_MAX);
-            let age = self.context.job.env().now() - topic.progress_stored;
-            if age >= Duration::from_millis(interval_ms as u64) {
-                topic.store_progress(self.context).await?;
-            }
-        }
-        Ok(())
+            now - topic.progress_stored >= Duration::from_millis(interval_ms as u64)
+        };
+        self.store_progress(&is_due).await
     }
 
     /// Stores the progress of all topics, before the job ends.
     pub(super) async fn store_all_progress(&mut self) -> Result<()> {
+        self.store_progress(&|_| true).await
+    }
+
+    async fn store_progress(&mut self, is_due: &(dyn Fn(&Topic) -> bool + Sync)) -> Result<()> {
+        let mut steps: Steps<'_> = Vec::new();
         for topic in self.topics.values_mut() {
-            topic.store_progress(self.context).await?;
+            if is_due(topic) {
+                steps.push(Box::pin(topic.store_progress(self.context)));
+            }
         }
-        Ok(())
+        together(steps).await
     }
 
     /// Reports the stopped partitions. They fail the job when it has nothing else to do.

@@ -21,6 +21,7 @@ use crate::options::{Beyond, Options};
 use crate::schemas;
 use crate::selection::Selection;
 use crate::status::{Mirrors, Report, describe, select};
+use crate::together::{Steps, together};
 
 /// How many aborted transactions of a partition a warning names.
 const NAMED_TRANSACTIONS_MAX: usize = 5;
@@ -130,9 +131,11 @@ pub(crate) async fn make_writable(
 ) -> Result<()> {
     job.update(|progress| progress.state = "promoting");
     let pending = pending(mirrors);
+    let mut checks: Steps<'_> = Vec::new();
     for description in pending.values() {
-        Box::pin(retention::check(target, &description.mirror, options, job)).await?;
+        checks.push(Box::pin(retention::check(target, &description.mirror, options, job)));
     }
+    together(checks).await?;
     if job.stopping().is_cancelled() {
         return Err(Error::Interrupted);
     }
