@@ -76,6 +76,12 @@ impl Moment {
         })
     }
 
+    /// Returns the moment that is `seconds` later, with another fraction of a second. It keeps its [`Times`].
+    #[inline(always)]
+    pub(crate) fn shifted(self, seconds: i32, nanos: u32) -> Moment {
+        Moment { seconds: self.seconds + seconds, nanos, ..self }
+    }
+
     pub(crate) fn has_zone(self) -> bool {
         self.times.kind == Kind::Zoned
     }

@@ -10,6 +10,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use super::vectors::{self, Missing};
 use super::{numbers, search};
 
 /// Maximum number of characters of an invalid value in an error message.
@@ -301,26 +302,14 @@ impl<'a> Json<'a> {
     /// Reads up to the bracket that closes the current one. Brackets of the other kind are not checked.
     fn nested(&mut self, open: u8, close: u8) -> Result<&'a [u8], Malformed> {
         let start = self.at;
-        let mut depth = 0usize;
-        while let Some(found) = search::find(self.text, self.at, [b'"', open, close]) {
-            let byte = self.text[found];
-            self.at = found;
-            if byte == b'"' {
-                self.text()?;
-                continue;
-            }
-            self.at += 1;
-            if byte == open {
-                depth += 1;
-            } else {
-                depth -= 1;
-                if depth == 0 {
-                    return Ok(&self.text[start..self.at]);
-                }
-            }
+        let end = vectors::nested_end(self.text, start, [open, close]);
+        self.at = *end.as_ref().unwrap_or(&self.text.len());
+        match end {
+            Ok(end) => Ok(&self.text[start..end]),
+            Err(Missing::Quote) => Err(self.malformed("expected `\"`")),
+            Err(Missing::Bracket) if close == b'}' => Err(self.malformed("expected `}`")),
+            Err(Missing::Bracket) => Err(self.malformed("expected `]`")),
         }
-        self.at = self.text.len();
-        Err(self.malformed(if close == b'}' { "expected `}`" } else { "expected `]`" }))
     }
 
     /// Appends the next value to `out` as JSON without whitespace. Not recursive, so any depth is possible.
@@ -405,7 +394,7 @@ pub(crate) fn ascii_text(text: &[u8], at: usize) -> Option<&str> {
     if text.get(at) != Some(&b'"') {
         return None;
     }
-    let contents = search::plain_ascii(text, at + 1);
+    let contents = vectors::plain_ascii(text, at + 1);
     (text.get(at + 1 + contents.len()) == Some(&b'"')).then_some(contents)
 }
 

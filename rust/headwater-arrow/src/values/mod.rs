@@ -16,3 +16,4 @@ pub(crate) mod text_search;
 pub(crate) mod time_zone;
 pub(crate) mod times;
 pub(crate) mod variant;
+pub(crate) mod vectors;

@@ -1,4 +1,4 @@
-//! Searches text eight bytes at a time, with ordinary integers, so that it is fast on every processor.
+//! Searches text eight bytes at a time, with ordinary integers. That suits short runs, and needs no padding.
 
 const HIGH_BITS: u64 = each(0x80);
 
@@ -45,23 +45,6 @@ fn before_first(marks: u64) -> usize {
 fn equal(bytes: u64, byte: u8) -> u64 {
     let difference = bytes ^ each(byte);
     difference.wrapping_sub(each(1)) & !difference
-}
-
-/// Returns the text from `start` up to the first quote, backslash, control character or byte outside ASCII.
-#[inline(always)]
-pub(crate) fn plain_ascii(text: &[u8], start: usize) -> &str {
-    let mut at = start;
-    loop {
-        let bytes = eight_bytes(text, at);
-        // A byte that goes below zero gets its high bit set. Its borrow only affects later bytes.
-        let controls = bytes.wrapping_sub(each(b' '));
-        let length = before_first(bytes | controls | equal(bytes, b'"') | equal(bytes, b'\\'));
-        if length < 8 {
-            // SAFETY: the search ends at the first byte with a high bit, so all earlier ones are ASCII.
-            return unsafe { str::from_utf8_unchecked(&text[start..at + length]) };
-        }
-        at += 8;
-    }
 }
 
 /// Returns the position of the first quote, backslash or control character from `at` on, or else the end of the text.
@@ -201,8 +184,6 @@ mod long {
         fn searches_agree_with_loops_over_bytes(text in texts(), start in 0usize..40) {
             let start = start.min(text.len());
             let rest = || text[start..].iter();
-            let plain = rest().take_while(|byte| !matches!(byte, ..b' ' | b'"' | b'\\' | 0x80..)).count();
-            prop_assert_eq!(plain_ascii(&text, start).len(), plain);
             let plain = rest().take_while(|byte| !matches!(byte, ..b' ' | b'"' | b'\\')).count();
             prop_assert_eq!(plain_end(&text, start), start + plain);
             let found = rest().position(|byte| b"\"\\".contains(byte)).map(|at| start + at);

@@ -19,6 +19,7 @@ mod evolution;
 mod export;
 mod hostile;
 mod inference;
+mod key_order;
 mod logs;
 mod long;
 mod model;

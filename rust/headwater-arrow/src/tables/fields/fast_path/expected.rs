@@ -4,6 +4,7 @@ use arrow_schema::{DataType, Field, TimeUnit};
 
 use super::Record;
 use super::digits::Noted;
+use super::hour::Hour;
 use super::leaves::{boolean, decimal, json_text, number, string, time, word_as_text};
 use super::object::Object;
 use super::text::{hash_of, read_string};
@@ -38,7 +39,7 @@ enum Form {
     /// A string, or a number or a boolean that becomes text.
     Mixed,
     /// With the unit and the zone of a timestamp column.
-    Time(Option<Times>, Option<(TimeUnit, Zone)>),
+    Time(Option<Times>, Box<Hour>, Option<(TimeUnit, Zone)>),
     Boolean,
     /// Any value, as its JSON text.
     Json,
@@ -92,9 +93,9 @@ impl Form {
             }
             (None | Some(Utf8 | LargeUtf8 | Utf8View), Some(Shape::EmptyText)) => Form::EmptyText,
             (None | Some(Utf8 | LargeUtf8 | Utf8View), None | Some(Shape::Mixed)) => Form::Mixed,
-            (None | Some(Date32), None | Some(Shape::Time(_))) => Form::Time(times, None),
+            (None | Some(Date32), None | Some(Shape::Time(_))) => Form::Time(times, Box::default(), None),
             (Some(Timestamp(unit, zone)), None | Some(Shape::Time(_))) => Zone::parse(zone.as_deref())
-                .map_or(Form::Other, |zone| Form::Time(times, Some((*unit, zone)))),
+                .map_or(Form::Other, |zone| Form::Time(times, Box::default(), Some((*unit, zone)))),
             (None | Some(Boolean), None | Some(Shape::Boolean)) => Form::Boolean,
             (None, _) if objects.is_some() => object(None),
             (Some(Struct(fields)), _) if is_unchecked || objects.is_some() => object(Some(fields)),
@@ -153,7 +154,15 @@ impl Expected {
             Form::EmptyText if text.get(at..at + 2) == Some(b"\"\"") => string(text, at, content),
             Form::Mixed if text.get(at) == Some(&b'"') => string(text, at, content),
             Form::Mixed => word_as_text(text, at, content),
-            Form::Time(times, timestamps) => time(record, at, *times, timestamps.as_ref(), content),
+            Form::Time(_, hour, _)
+                if content.is_none()
+                    && let Some(end) = hour.end(text, at) =>
+            {
+                Some(end)
+            }
+            Form::Time(times, hour, timestamps) => {
+                time(record, at, *times, hour, timestamps.as_ref(), content)
+            }
             Form::Boolean => boolean(text, at, content),
             Form::Json => json_text(text, at, content),
             Form::Object(object) if text.get(at) == Some(&b'{') => Some(nested(record, at, object, content)?),

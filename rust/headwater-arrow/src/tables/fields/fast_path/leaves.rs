@@ -6,6 +6,7 @@
 use arrow_schema::TimeUnit;
 
 use super::Record;
+use super::hour::Hour;
 use super::text::{read_json, read_string, word_end};
 use crate::tables::fields::Content;
 use crate::tables::fields::primitives::Leaf;
@@ -108,14 +109,23 @@ pub(super) fn time(
     record: &mut Record<'_>,
     at: usize,
     known: Option<Times>,
+    hour: &mut Hour,
     timestamps: Option<&(TimeUnit, Zone)>,
     content: Option<&mut Content>,
 ) -> Option<usize> {
-    let plain = ascii_text(record.text, at)?;
-    let moment = Moment::parse(plain.as_bytes())?;
-    if known.is_some_and(|known| known.and(moment.times) != known) {
-        return None;
-    }
+    let (moment, end) = match hour.read(record.text, at) {
+        Some(found) => found,
+        None => {
+            let plain = ascii_text(record.text, at)?;
+            let moment = Moment::parse(plain.as_bytes())?;
+            if known.is_some_and(|known| known.and(moment.times) != known) {
+                return None;
+            }
+            let end = at + plain.len() + 2;
+            hour.note(&record.text[at..end], moment);
+            (moment, end)
+        }
+    };
     match (content, timestamps) {
         (None, _) => {}
         (Some(Content::Leaf(Leaf::Ints(days))), None) => days.values.push(moment.days()?),
@@ -128,7 +138,7 @@ pub(super) fn time(
         }
         _ => return None,
     }
-    Some(at + plain.len() + 2)
+    Some(end)
 }
 
 #[inline(always)]

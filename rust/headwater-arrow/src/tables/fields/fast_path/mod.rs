@@ -2,7 +2,8 @@
 //!
 //! Records of a topic usually have the same keys in the same order. So each field remembers the key that followed it in
 //! the record before, with its quotes and spaces, and one comparison replaces parsing and looking up that key. Other
-//! keys are found by their hash.
+//! keys are found by their hash. If the order keeps changing, all keys of an object are found first, and then its values
+//! are read in the order of the fields.
 //!
 //! This path only succeeds for a record that is valid and adds nothing to the shapes. It converts the common forms of
 //! values itself, and leaves the others to the general code, value by value. At anything else it gives up, undoes what
@@ -12,6 +13,7 @@
 
 mod digits;
 mod expected;
+mod hour;
 mod leaves;
 mod object;
 mod text;
@@ -26,11 +28,17 @@ use crate::formats::debezium::event_keys;
 use crate::types::comparison::Comparison;
 use crate::types::shape::FieldShapes;
 use crate::values::json::after_space;
+use crate::values::vectors::PADDING;
+
+/// A longer record is not copied, because few of its values are near its end.
+const PADDED_BYTES_MAX: usize = 2 << 10;
 
 /// Reads the records that match one schema.
 pub(crate) struct FastPath {
     root: Object,
     scratch: Scratch,
+    /// Has a copy of the record, and then the zeros that make searches fast up to its end.
+    padded: Vec<u8>,
     /// For each set of [`event_keys`] whose keys the root all knows, the indexes of their members.
     event_members: Vec<Vec<usize>>,
     /// How many members the root had when these were looked up.
@@ -44,6 +52,8 @@ struct Scratch {
     other_keys: usize,
     /// The hashes of the keys of the open maps, the innermost last.
     hashes: Vec<u64>,
+    /// The positions of the commas and the closing brace of an object.
+    separators: Vec<usize>,
     longer_numbers: LongerNumbers,
 }
 
@@ -60,7 +70,13 @@ impl FastPath {
     pub(crate) fn new(fields: &Fields, shapes: Option<&FieldShapes>, ignores_others: bool) -> FastPath {
         let mut root = Object::new(Some(fields), shapes, usize::MAX);
         root.ignores_others = ignores_others;
-        FastPath { root, scratch: Scratch::default(), event_members: Vec::new(), examined_members: 0 }
+        FastPath {
+            root,
+            scratch: Scratch::default(),
+            padded: Vec::new(),
+            event_members: Vec::new(),
+            examined_members: 0,
+        }
     }
 
     /// Sets whether a record may have numbers with more digits than the shapes, if they keep their types.
@@ -114,7 +130,15 @@ impl FastPath {
     fn read_root(&mut self, text: &[u8], row: Option<&mut Row>, state: &mut RowState) -> bool {
         self.scratch.hashes.clear();
         self.scratch.longer_numbers.begin_record();
-        let end = self.root.read(&mut Record { text, state, scratch: &mut self.scratch }, 0, row);
+        let mut record = Record { text, state, scratch: &mut self.scratch };
+        if text.len() <= PADDED_BYTES_MAX {
+            // No value can have a zero byte, so these end the record as well as its end does.
+            self.padded.clear();
+            self.padded.extend_from_slice(text);
+            self.padded.extend_from_slice(&[0; PADDING]);
+            record.text = &self.padded;
+        }
+        let end = self.root.read(&mut record, 0, row);
         end.is_some_and(|end| after_space(text, end) == text.len())
     }
 }

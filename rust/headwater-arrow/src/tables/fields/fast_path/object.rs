@@ -1,6 +1,7 @@
 //! Reads the objects whose keys name fields.
 
 use std::collections::HashMap;
+use std::ops::Range;
 
 use arrow_schema::Fields;
 
@@ -10,17 +11,23 @@ use super::text::hash_of;
 use crate::tables::fields::row::Row;
 use crate::types::shape::{FieldShapes, Shape};
 use crate::values::json::{Json, after_space, ascii_text};
-use crate::values::search::eight_bytes;
+use crate::values::vectors::{Pattern, find_separators};
 
 /// The most keys to remember that have neither a column nor a shape.
 const OTHER_KEYS_MAX: usize = 4096;
 /// Longer keys, with their spaces, are not remembered.
 const KEY_BYTES_MAX: usize = 128;
 /// The size of the hash table, as a multiple of the number of members.
-const SLOTS_PER_MEMBER: usize = 4;
+const SLOTS_PER_MEMBER: usize = 8;
 /// How many slots a search looks at. The hash is easy to attack, so the general path gets the keys that need more.
 const PROBES_MAX: usize = 16;
 const FREE: u32 = u32::MAX;
+/// Keys up to this length, with their spaces, are compared in one step.
+const PATTERN_BYTES: usize = 32;
+/// The order of the keys is checked again after this many objects.
+const ORDER_WINDOW: u64 = 16;
+/// If it has kept changing, this many objects are read in any order.
+const ANY_ORDER_OBJECTS: u64 = 1024;
 
 /// The fields of an object, and their order in the record before.
 pub(super) struct Object {
@@ -34,17 +41,29 @@ pub(super) struct Object {
     keys_max: usize,
     /// The number of objects so far.
     count: u64,
+    /// The keys, and the unexpected ones among them, of the objects in the current [`ORDER_WINDOW`].
+    keys_in_window: usize,
+    misses_in_window: usize,
+    /// Objects are read in any order until `count` reaches this.
+    any_order_until: u64,
+    /// A bit for each member of the object that is read in any order.
+    present: Vec<u64>,
 }
 
 struct Member {
     name: Box<str>,
     hash: u64,
+    /// From the opening quote on.
     key: Key,
+    /// From the comma or the brace on.
+    spaced_key: Key,
     /// The member that followed this one.
     next: usize,
     column: Option<usize>,
     /// The [`Object::count`] of the last object that had this member.
     seen_in: u64,
+    /// In an object that is read in any order, the text from its value up to the next separator.
+    place: Range<usize>,
     value: Expected,
 }
 
@@ -57,34 +76,51 @@ enum Search {
     TooManyProbes,
 }
 
-/// The text from the comma or the brace before a key up to its value.
-#[derive(Default)]
+/// The text of a key up to its value.
 struct Key {
+    /// Empty until a record has had the key.
     text: Vec<u8>,
-    /// The first sixteen bytes, and the bits that they use.
-    words: [u64; 2],
-    masks: [u64; 2],
+    start: Pattern<PATTERN_BYTES>,
 }
 
 impl Key {
+    fn new(text: &[u8]) -> Key {
+        Key { text: text.to_vec(), start: Pattern::new(text) }
+    }
+
     fn set(&mut self, text: &[u8]) {
         if text != self.text && text.len() <= KEY_BYTES_MAX {
             text.clone_into(&mut self.text);
-            self.words = [0, 8].map(|at| eight_bytes(text, at));
-            self.masks = [0, 8].map(|at| eight_bytes(&[u8::MAX; 16][..text.len().min(16)], at));
+            self.start = Pattern::new(text);
         }
     }
 
     #[inline(always)]
     fn is_at(&self, text: &[u8], at: usize) -> bool {
-        let difference =
-            |index: usize| eight_bytes(text, at + 8 * index) & self.masks[index] ^ self.words[index];
         match self.text.len() {
             // A key has no zero bytes, so it cannot match beyond the end of the text.
-            1..=16 => difference(0) | difference(1) == 0,
+            1..=PATTERN_BYTES => self.start.is_at(text, at),
             0 => false,
             _ => text[at..].starts_with(&self.text),
         }
+    }
+}
+
+impl Member {
+    /// Reads its value at `at`, and returns the end. Adds one to `filled` if the value goes into a column.
+    #[inline(always)]
+    fn read(
+        &mut self,
+        record: &mut Record<'_>,
+        at: usize,
+        row: Option<&mut Row>,
+        filled: &mut usize,
+    ) -> Option<usize> {
+        let Some((column, row)) = self.column.zip(row) else { return self.value.read(record, at, None) };
+        let end = self.value.read(record, at, Some(row.column(column)))?;
+        record.state.end_field(&self.name);
+        *filled += 1;
+        Some(end)
     }
 }
 
@@ -92,8 +128,18 @@ impl Object {
     pub(super) fn new(fields: Option<&Fields>, shapes: Option<&FieldShapes>, keys_max: usize) -> Object {
         let members = Vec::new();
         let slots = vec![FREE];
-        let mut object =
-            Object { members, slots, first: 0, ignores_others: shapes.is_none(), keys_max, count: 0 };
+        let mut object = Object {
+            members,
+            slots,
+            first: 0,
+            ignores_others: shapes.is_none(),
+            keys_max,
+            count: 0,
+            keys_in_window: 0,
+            misses_in_window: 0,
+            any_order_until: 0,
+            present: Vec::new(),
+        };
         let columns = fields.into_iter().flat_map(|fields| fields.iter().enumerate());
         let mut columns: HashMap<_, _> = columns.map(|column| (column.1.name(), column)).collect();
         for (name, shape) in shapes.into_iter().flat_map(|shapes| &shapes.0) {
@@ -116,10 +162,12 @@ impl Object {
         self.members.push(Member {
             name: name.into(),
             hash: hash_of(name.as_bytes(), 0..name.len()),
-            key: Key::default(),
+            key: Key::new(b""),
+            spaced_key: Key::new(b""),
             next: index + 1,
             column,
             seen_in: 0,
+            place: 0..0,
             value,
         });
         let mut unplaced = index..=index;
@@ -185,6 +233,11 @@ impl Object {
             return None;
         }
         self.count += 1;
+        if self.count < self.any_order_until
+            && let Some(end) = self.locate_members(record, at)
+        {
+            return self.read_located(record, row).map(|()| end);
+        }
         let mut at = at + 1;
         let mut previous = None;
         let mut expected = self.first;
@@ -192,7 +245,9 @@ impl Object {
         let mut filled = 0;
         let end = loop {
             let (index, start) = match self.members.get(expected) {
-                Some(member) if member.key.is_at(text, at) => (expected, at + member.key.text.len()),
+                Some(member) if member.spaced_key.is_at(text, at) => {
+                    (expected, at + member.spaced_key.text.len())
+                }
                 _ if keys == 0 && text.get(after_space(text, at)) == Some(&b'}') => {
                     break after_space(text, at);
                 }
@@ -202,15 +257,7 @@ impl Object {
             if std::mem::replace(&mut member.seen_in, self.count) == self.count {
                 return None;
             }
-            let mut end = match member.column.zip(row.as_deref_mut()) {
-                Some((column, row)) => {
-                    let end = member.value.read(record, start, Some(row.column(column)))?;
-                    record.state.end_field(&member.name);
-                    filled += 1;
-                    end
-                }
-                None => member.value.read(record, start, None)?,
-            };
+            let mut end = member.read(record, start, row.as_deref_mut(), &mut filled)?;
             previous = Some(index);
             expected = member.next;
             keys += 1;
@@ -230,7 +277,77 @@ impl Object {
         if let Some(row) = row {
             row.end_row(filled);
         }
+        self.keys_in_window += keys;
+        if self.count.is_multiple_of(ORDER_WINDOW) {
+            self.end_window();
+        }
         Some(end + 1)
+    }
+
+    fn end_window(&mut self) {
+        if 2 * self.misses_in_window > self.keys_in_window {
+            self.any_order_until = self.count + ANY_ORDER_OBJECTS + 1;
+        }
+        self.keys_in_window = 0;
+        self.misses_in_window = 0;
+    }
+
+    /// Finds the place of each member of the object at `at`, and returns its end. Returns `None` if the object needs
+    /// to be read key by key, for example because one is new.
+    ///
+    /// No step waits for the one before, and no branch depends on the order of the keys.
+    #[inline(never)]
+    fn locate_members(&mut self, record: &mut Record<'_>, mut at: usize) -> Option<usize> {
+        let text = record.text;
+        let separators = &mut record.scratch.separators;
+        separators.clear();
+        find_separators(text, at, separators).filter(|()| separators.len() <= self.keys_max)?;
+        self.present.clear();
+        self.present.resize(self.members.len().div_ceil(64), 0);
+        for &separator in separators.iter() {
+            let quote = after_space(text, at + 1);
+            let index = self.member_at(text, quote)?;
+            let member = &mut self.members[index];
+            let bit = 1 << (index % 64);
+            if self.present[index / 64] & bit != 0 {
+                return None;
+            }
+            self.present[index / 64] |= bit;
+            member.place = quote + member.key.text.len()..separator;
+            at = separator;
+        }
+        (text[at] == b'}').then_some(at + 1)
+    }
+
+    /// Reads the values that [`Object::locate_members`] has found. Their order is that of the members, so the processor
+    /// can predict their types.
+    #[inline(never)]
+    fn read_located(&mut self, record: &mut Record<'_>, mut row: Option<&mut Row>) -> Option<()> {
+        let mut filled = 0;
+        for (word, mut bits) in self.present.iter().copied().enumerate() {
+            while bits != 0 {
+                let member = &mut self.members[64 * word + bits.trailing_zeros() as usize];
+                bits &= bits - 1;
+                member.seen_in = self.count;
+                let end = member.read(record, member.place.start, row.as_deref_mut(), &mut filled)?;
+                if end != member.place.end && after_space(record.text, end) != member.place.end {
+                    return None;
+                }
+            }
+        }
+        if let Some(row) = row {
+            row.end_row(filled);
+        }
+        Some(())
+    }
+
+    /// Returns the member whose key begins at `quote`, if that is written as before.
+    #[inline(always)]
+    fn member_at(&self, text: &[u8], quote: usize) -> Option<usize> {
+        let name = ascii_text(text, quote)?;
+        let hash = hash_of(text, quote + 1..quote + 1 + name.len());
+        let is_wanted = |member: &Member| member.key.is_at(text, quote);
+        if let Search::Found(index) = self.search(hash, is_wanted) { Some(index) } else { None }
     }
 
     /// Reads an unexpected key, and expects it after `previous` from now on. Returns its member and where its value is.
@@ -241,13 +358,16 @@ impl Object {
         at: usize,
         previous: Option<usize>,
     ) -> Option<(usize, usize)> {
-        let text = record.text;
         let quote = after_space(record.text, at);
-        let hash = ascii_text(text, quote).map(|name| hash_of(text, quote + 1..quote + 1 + name.len()));
-        let (index, start) = match hash.map(|hash| self.search(hash, |member| member.key.is_at(text, at))) {
-            Some(Search::Found(index)) => (index, at + self.members[index].key.text.len()),
-            _ => self.learn_key(record, at)?,
+        let (index, start) = match self.member_at(record.text, quote) {
+            Some(index) => (index, quote + self.members[index].key.text.len()),
+            None => self.learn_key(record, quote)?,
         };
+        let spaced_key = &mut self.members[index].spaced_key;
+        if !spaced_key.is_at(record.text, at) {
+            spaced_key.set(&record.text[at..start]);
+        }
+        self.misses_in_window += 1;
         match previous {
             Some(previous) => self.members[previous].next = index,
             None => self.first = index,
@@ -288,7 +408,7 @@ mod tests {
 
     #[test]
     fn a_field_without_a_slot_is_not_taken_for_another_key() {
-        let collides = |name: &String| hash_of(name.as_bytes(), 0..name.len()).is_multiple_of(128);
+        let collides = |name: &String| hash_of(name.as_bytes(), 0..name.len()).is_multiple_of(256);
         let names = Vec::from_iter((0..).map(|at| format!("f{at}")).filter(collides).take(PROBES_MAX + 1));
         let fields = Fields::from_iter(names.iter().map(|name| Field::new(name, DataType::Int64, true)));
         let mut path = FastPath::new(&fields, None, true);

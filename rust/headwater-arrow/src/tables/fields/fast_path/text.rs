@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use crate::values::decimal::Decimal;
 use crate::values::json::{Json, after_space, ascii_text, escape};
-use crate::values::search::{eight_bytes, plain_ascii, plain_end, utf8};
+use crate::values::search::{eight_bytes, plain_end, utf8};
+use crate::values::vectors::plain_ascii;
 
 /// The general code, which is not recursive, reads the values below this level.
 const DEPTH_MAX: usize = 32;
@@ -19,12 +20,13 @@ pub(super) fn hash_of(text: &[u8], Range { mut start, end }: Range<usize>) -> u6
         product as u64 ^ (product >> 64) as u64
     };
     let mut hash = !FACTOR;
-    while end - start > 8 {
+    while end - start > 16 {
         hash = mix(hash, eight_bytes(text, start));
         start += 8;
     }
-    let mask = u64::MAX.checked_shr(64 - 8 * (end - start) as u32).unwrap_or(0);
-    mix(hash, eight_bytes(text, start) & mask)
+    // Most keys have up to sixteen bytes, and their hash has no branch that depends on their length.
+    let mask = u128::MAX.checked_shr(128 - 8 * (end - start) as u32).unwrap_or(0);
+    mix(mix(hash, eight_bytes(text, start) & mask as u64), eight_bytes(text, start + 8) & (mask >> 64) as u64)
 }
 
 /// Reads the string at `at` and resolves its escapes. Returns its end.
