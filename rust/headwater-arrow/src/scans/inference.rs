@@ -171,7 +171,8 @@ impl InferenceWorker {
                 Some(CachedRows {
                     selection: selection.clone(),
                     rows,
-                    records: batch.columns()[first_record_column..].to_vec(),
+                    records: selection
+                        .with_actions(&batch.columns()[first_record_column..], &filtered.actions),
                     fields,
                     columns,
                     malformed: filtered.malformed,

@@ -90,6 +90,8 @@ pub(crate) struct FilteredBatch {
     pub(crate) decoded: Option<(Fields, Vec<ArrayRef>)>,
     /// The decoded rows whose values are not JSON objects.
     pub(crate) malformed: Vec<MalformedRow>,
+    /// The decoded rows of plain JSON that are no upserts, in order, with their actions if these are selected.
+    pub(crate) actions: Vec<(usize, Action)>,
     /// The lineage that the fields depend on, if values had a schema.
     pub(crate) lineage: Option<SubjectLineage>,
 }
@@ -110,6 +112,8 @@ enum Outcome {
     Covered,
     /// It may change the schema.
     Candidate,
+    /// It is a candidate that sets [`Inferred::has_untyped`], so later ones need not be candidates for that reason.
+    FirstUntyped,
     /// It needs a registry lookup or changes the reader, so this prefilter cannot judge later records.
     OutdatesFilter,
 }
@@ -139,6 +143,10 @@ impl Prefilter {
                 match filter.read(input.get(index, filter.part, row), self.has_untyped) {
                     Outcome::Covered => {}
                     Outcome::Candidate => is_candidate = true,
+                    Outcome::FirstUntyped => {
+                        is_candidate = true;
+                        self.has_untyped = true;
+                    }
                     Outcome::OutdatesFilter => {
                         is_candidate = true;
                         self.is_outdated = true;
@@ -155,12 +163,14 @@ impl Prefilter {
         let first_tombstone = nulls.and_then(|nulls| nulls.iter().position(|is_valid| !is_valid));
         let lineage = values.as_ref().and_then(|values| Some(values.schema_rows.as_ref()?.lineage.clone()));
         let malformed = values.as_mut().map(|values| std::mem::take(&mut values.json.malformed));
+        let actions = values.as_mut().map(|values| std::mem::take(&mut values.actions));
         let decoded = values.map(PartFilter::finish).transpose()?.flatten().filter(|_| !self.is_outdated);
         Ok(FilteredBatch {
             candidates,
             first_tombstone,
             decoded,
             malformed: malformed.unwrap_or_default(),
+            actions: actions.unwrap_or_default(),
             lineage,
         })
     }
@@ -172,8 +182,10 @@ pub(super) struct PartFilter {
     reader: Reader,
     resolver: Resolver,
     envelope: Option<Envelope>,
-    /// Whether the rows need their actions. Only the scan's decoder determines the actions of change events.
+    /// Whether the rows need their actions. Only the scan's decoder determines those of change events with a schema.
     needs_actions: bool,
+    /// See [`FilteredBatch::actions`].
+    actions: Vec<(usize, Action)>,
     json: JsonFilter,
     /// Created for the first record with a schema that goes into the columns.
     schema_rows: Option<SchemaRows>,
@@ -271,6 +283,7 @@ impl PartFilter {
             resolver: resolver.fork(),
             envelope,
             needs_actions,
+            actions: Vec::new(),
             json,
             schema_rows: None,
             scratch: Scratch::default(),
@@ -348,7 +361,17 @@ impl PartFilter {
     }
 
     fn read_other(&mut self, bytes: &[u8], header: Option<SchemaHeader<'_>>, has_untyped: bool) -> Outcome {
-        let PartFilter { part, reader, resolver, envelope, needs_actions, json, schema_rows, scratch } = self;
+        let PartFilter {
+            part,
+            reader,
+            resolver,
+            envelope,
+            needs_actions,
+            actions,
+            json,
+            schema_rows,
+            scratch,
+        } = self;
         if reader.prepare(bytes, header).is_err() || resolver.ambiguity(reader, bytes, header) != Ok(None) {
             return Outcome::OutdatesFilter;
         }
@@ -381,6 +404,7 @@ impl PartFilter {
                 Outcome::Candidate
             }
             Ok((_, Some(writer))) if resolver.find(writer).is_none() => Outcome::OutdatesFilter,
+            Ok((Content::Json(text), None)) if *part == Part::Value && !has_untyped => json.add_first(&text),
             Ok((_, writer))
                 if *part == Part::Value
                     && !has_untyped
@@ -389,11 +413,12 @@ impl PartFilter {
                 Outcome::Candidate
             }
             Ok((Content::Json(text), writer)) => {
-                let is_event = *needs_actions
-                    && (is_blank(bytes)
-                        || Action::of(&Content::Json((&*text).into()), None, *envelope) != Action::Upsert);
                 json.state.has_plain_events |= matches!(text, Cow::Owned(_));
-                json.row = row.filter(|_| writer.is_none() && !is_event);
+                json.row = row.filter(|_| writer.is_none() && !(*needs_actions && is_blank(bytes)));
+                if let Some(row) = json.row.as_ref().filter(|_| *needs_actions) {
+                    let action = Action::of(&Content::Json((&*text).into()), None, *envelope);
+                    actions.extend((action != Action::Upsert).then_some((row.rows(), action)));
+                }
                 json.read(&text, bytes)
             }
             Ok((Content::Datum { mut datum, has_invalid: false }, Some(writer)))
@@ -508,8 +533,14 @@ impl JsonFilter {
         if is_covered { Outcome::Covered } else { Outcome::Candidate }
     }
 
-    /// Adds a candidate to the shapes, unless it is bad.
-    fn merge_candidate(&mut self, text: &[u8]) {
+    /// Adds a value of plain JSON while no valid one is known.
+    fn add_first(&mut self, text: &[u8]) -> Outcome {
+        self.shapes.compare_value(text, true, &mut self.comparison);
+        if self.merge_candidate(text) { Outcome::FirstUntyped } else { Outcome::Candidate }
+    }
+
+    /// Adds a candidate to the shapes, unless it is bad. Returns whether it did.
+    fn merge_candidate(&mut self, text: &[u8]) -> bool {
         let mut json = Json::new(text);
         let mut read_state = ShapeReadState::new(self.limit);
         if let Ok(fields) = FieldShapes::read(&mut json, 0, &mut read_state)
@@ -517,7 +548,9 @@ impl JsonFilter {
             && !(read_state.is_bad || read_state.is_full() || self.comparison.has_invalid_text)
         {
             self.changes.add(&mut self.shapes, fields);
+            return true;
         }
+        false
     }
 
     /// Rebuilds the fast path and the selected fields from the shapes. Drops the columns of this batch if their types

@@ -18,6 +18,7 @@ use super::projection::{Column, ColumnSource, Projection, optional_column};
 use super::requested_types::cast_column;
 use super::schema_rows::SubjectLineage;
 use super::{BadRows, TypedValues};
+use crate::formats::changes::Action;
 use crate::formats::options::Part;
 use crate::types::maps::find_maps;
 use crate::types::shape::FieldShapes;
@@ -53,6 +54,21 @@ impl Selection {
                 .any(|(source, _)| matches!(source, ColumnSource::SchemaId | ColumnSource::Type));
         let names = (!names.contains(ALL_FIELDS)).then_some(names);
         (table.infers(Part::Value) && !needs_decoder).then_some(Selection { names, records })
+    }
+
+    /// Returns the columns of [`Selection::records`], in which these rows get other actions. They must be in order.
+    pub(crate) fn with_actions(&self, columns: &[ArrayRef], actions: &[(usize, Action)]) -> Vec<ArrayRef> {
+        let changed = |((source, _), column): (&(ColumnSource, Field), &ArrayRef)| -> ArrayRef {
+            if *source != ColumnSource::Action || actions.is_empty() {
+                return column.clone();
+            }
+            let mut actions = actions.iter().peekable();
+            let names = column.as_string::<i32>().iter().enumerate().map(|(row, name)| {
+                actions.next_if(|(own, _)| *own == row).map_or(name, |(_, action)| action.name())
+            });
+            Arc::new(StringArray::from_iter(names))
+        };
+        self.records.iter().zip(columns).map(changed).collect()
     }
 
     fn has_field(&self, field: &str) -> bool {

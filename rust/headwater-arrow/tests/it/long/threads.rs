@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use headwater_arrow::{
-    BadRows, BatchLimits, CachePolicy, InferenceCache, InferenceScan, Inferred, Pool, ReadCache, Scan,
-    ScanPlan,
+    BadRows, BatchLimits, CachePolicy, Envelope, InferenceCache, InferenceScan, Inferred, Pool, ReadCache,
+    Scan, ScanPlan, TableOptions,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -188,12 +188,16 @@ fn decoded_again(odd: &str, column: &str) -> usize {
 }
 
 fn count_decoded_again(values: &[Vec<u8>], column: &str) -> usize {
-    let table = options("", &["__offset", column], None).unwrap();
+    count_decoded_again_for(&options("", &["__offset", column], None).unwrap(), values)
+}
+
+/// The first column of `table` must be `__offset`.
+fn count_decoded_again_for(table: &TableOptions, values: &[Vec<u8>]) -> usize {
     let plan = ScanPlan { piece_bytes: 1, ..ScanPlan::default() };
     let mut inferred = Inferred::default();
     let mut read_cache = ReadCache::default();
     let cache_policy = CachePolicy { rows: true, columns: None, bytes_max: ALL };
-    InferenceScan { cache_policy, ..InferenceScan::new(&table, &plan) }
+    InferenceScan { cache_policy, ..InferenceScan::new(table, &plan) }
         .run(&mut inferred, &mut *topic(&[values]), &mut read_cache)
         .unwrap();
     let plan = ScanPlan { projection: table.inferred(&inferred, table.coverage()).unwrap(), ..plan };
@@ -242,6 +246,21 @@ fn objects_whose_keys_are_data_are_decoded_once() {
     // The eleventh key shows that they are maps.
     let values = lines(300, |at| format!(r#"{{"labels":{{"k{at}":"x"}}}}"#));
     assert_eq!(count_decoded_again(&values, "labels"), 12);
+}
+
+#[test]
+fn change_events_are_decoded_once_with_their_actions() {
+    let event = |at: usize| {
+        let operation = ["c", "d", "u", "d", "t"][at % 5];
+        format!(r#"{{"before":{{"a":1}},"after":{{"a":2}},"source":{{"ts_ms":5}},"op":"{operation}"}}"#)
+    };
+    let values = lines(60, event);
+    for envelope in [None, Some(Envelope::Debezium), Some(Envelope::Changes)] {
+        let mut table = options("", &["__offset", "__fields", "__action"], None).unwrap();
+        table.decoding.envelope = envelope;
+        check_engines(&table, &values, &[Engine { kept_bytes: ALL, ..Engine::default() }]);
+        assert_eq!(count_decoded_again_for(&table, &values), 3, "{envelope:?}");
+    }
 }
 
 #[test]
