@@ -24,7 +24,7 @@ use parquet::errors::ParquetError;
 
 use self::formulas::{escape_formula, is_formula};
 use super::columns::TableColumns;
-use super::file::encodings;
+use super::encodings::encodings;
 use super::footer::use_type_order;
 use crate::scans::error::ScanError;
 use crate::scans::extent::Extent;

@@ -6,25 +6,22 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use arrow_array::{ArrayRef, RecordBatch};
-use arrow_schema::{DataType, Field, Schema, SchemaRef};
+use arrow_schema::{FieldRef, Schema};
 use headwater_env::{Disk, DiskFile, OpenMode};
-use parquet::arrow::arrow_writer::{
-    ArrowColumnChunk, ArrowColumnWriter, ArrowRowGroupWriterFactory, compute_leaves,
-};
-use parquet::arrow::{ArrowWriter, PARQUET_FIELD_ID_META_KEY};
-use parquet::basic::{Compression, Encoding, ZstdLevel};
+use parquet::arrow::ArrowWriter;
+use parquet::arrow::arrow_writer::{ArrowColumnChunk, ArrowColumnWriter, ArrowWriterOptions, compute_leaves};
+use parquet::basic::ZstdLevel;
 use parquet::errors::ParquetError;
 use parquet::file::metadata::KeyValue;
-use parquet::file::properties::{EnabledStatistics, WriterProperties, WriterPropertiesBuilder};
+use parquet::file::properties::{WriterProperties, WriterPropertiesBuilder};
 use parquet::file::writer::SerializedFileWriter;
-use parquet::schema::types::ColumnPath;
 
 use super::ExportError;
 use super::columns::TableColumns;
+use super::encodings::{defaults, record_columns, with_column};
 use super::footer::{tail_size, use_type_order};
 use crate::interrupt::Uninterrupted;
 use crate::pool::{Pool, PoolHandle, Task};
-use crate::tables::names::VALUE_RAW;
 use crate::tables::projection::Column;
 
 pub(super) const MANIFEST_KEY: &str = "headwater.table";
@@ -44,9 +41,10 @@ const PARALLEL_BYTES_MIN: usize = 256 << 10;
 /// open while groups are written to it, so an export can have more unfinished files than the process may open.
 pub struct TableFile {
     path: PathBuf,
-    schema: SchemaRef,
+    /// Each field, and which column of the record it is.
+    columns: Vec<(FieldRef, Option<Column>)>,
+    level: ZstdLevel,
     writer: SerializedFileWriter<AppendFile>,
-    factory: ArrowRowGroupWriterFactory,
     workers: PoolHandle,
     group_bytes: usize,
     /// The batches of the row group that is being collected.
@@ -73,16 +71,23 @@ impl TableFile {
         zstd_level: i32,
         pool: &Pool,
     ) -> Result<Self, ExportError> {
-        let properties = encodings(&columns.0, ZstdLevel::try_new(zstd_level)?);
+        let level = ZstdLevel::try_new(zstd_level)?;
         disk.open(path, OpenMode::CreateNew).map_err(|error| failed(path, error.into()))?;
         let file = AppendFile { disk: disk.clone(), path: path.to_owned(), file: None, position: 0 };
-        let (writer, factory) = writer(file, columns, properties)?.into_serialized_writer()?;
+        let (writer, _) = writer(file, columns, defaults(level))?.into_serialized_writer()?;
         let group_bytes = writer.schema_descr().num_columns() * ROW_GROUP_BYTES_PER_COLUMN;
         Ok(TableFile {
             path: path.to_owned(),
-            schema: columns.0.clone(),
+            columns: columns
+                .with_plain_types()
+                .0
+                .fields()
+                .iter()
+                .cloned()
+                .zip(record_columns(&columns.0))
+                .collect(),
+            level,
             writer,
-            factory,
             workers: PoolHandle::new(pool),
             group_bytes: group_bytes.clamp(*ROW_GROUP_BYTES.start(), *ROW_GROUP_BYTES.end()),
             open_batches: Vec::new(),
@@ -134,15 +139,12 @@ impl TableFile {
         let batches = std::mem::take(&mut self.open_batches);
         let bytes = std::mem::take(&mut self.open_bytes);
         if !batches.is_empty() {
-            let index = self.writer.flushed_row_groups().len() + self.encoding.len();
-            let mut writers = self.factory.create_column_writers(index)?.into_iter();
             let calling_thread = PoolHandle::new(&Pool::default());
             let workers = if bytes < PARALLEL_BYTES_MIN { &calling_thread } else { &self.workers };
-            let tasks = self.schema.fields().iter().enumerate().map(|(column, field)| {
-                let writers = writers.by_ref().take(count_leaves(field)).collect();
-                let field = field.clone();
-                let arrays = Vec::from_iter(batches.iter().map(|batch| batch.column(column).clone()));
-                workers.spawn(move || encode(&field, arrays, writers))
+            let level = self.level;
+            let tasks = self.columns.iter().cloned().enumerate().map(|(index, (field, column))| {
+                let arrays = Vec::from_iter(batches.iter().map(|batch| batch.column(index).clone()));
+                workers.spawn(move || encode(field, column, arrays, level))
             });
             self.encoding.push_back((tasks.collect(), bytes));
         }
@@ -164,12 +166,17 @@ impl TableFile {
     }
 }
 
-/// Encodes one column of a row group. It has one writer for each Parquet column.
-fn encode(field: &Field, arrays: Vec<ArrayRef>, mut writers: Vec<ArrowColumnWriter>) -> EncodedColumn {
+/// Encodes one column of a row group, with the settings that suit its values.
+fn encode(field: FieldRef, column: Option<Column>, arrays: Vec<ArrayRef>, level: ZstdLevel) -> EncodedColumn {
+    let properties = with_column(defaults(level), &field, column, &arrays).build();
+    // A writer has the same settings for all its row groups, so the column is encoded for a file of its own.
+    let options = ArrowWriterOptions::new().with_properties(properties).with_skip_arrow_metadata(true);
+    let alone = ArrowWriter::try_new_with_options(io::sink(), Schema::new([field.clone()]).into(), options)?;
+    let mut writers = alone.into_serialized_writer()?.1.create_column_writers(0)?;
     for array in arrays {
         writers
             .iter_mut()
-            .zip(compute_leaves(field, &array)?)
+            .zip(compute_leaves(&field, &array)?)
             .try_for_each(|(writer, leaf)| writer.write(&leaf))?;
     }
     writers.into_iter().map(ArrowColumnWriter::close).collect()
@@ -194,48 +201,6 @@ fn writer<W: Write + Send>(
 ) -> Result<ArrowWriter<W>, ParquetError> {
     // Polars follows the Arrow schema in the footer, and has no operations for Arrow's JSON type.
     ArrowWriter::try_new(out, columns.with_plain_types().with_pandas_types().0, Some(properties.build()))
-}
-
-/// Returns the number of Parquet columns of a field.
-fn count_leaves(field: &Field) -> usize {
-    match field.data_type() {
-        DataType::Struct(fields) => fields.iter().map(|field| count_leaves(field)).sum(),
-        DataType::List(item) | DataType::LargeList(item) | DataType::Map(item, _) => count_leaves(item),
-        _ => 1,
-    }
-}
-
-/// Returns how the columns are stored.
-///
-/// Only columns that readers filter by have statistics: partition, offset, timestamp and typed columns. Offsets and
-/// timestamps increase almost steadily, so they are stored as deltas, except for Iceberg: before 1.10, its reader for
-/// Spark rejects that encoding. Values rarely repeat, so they have no dictionary.
-/// Floats have no statistics: their bounds leave out NaN, so DuckDB 1.5 would skip rows that match a condition.
-/// Everything else uses the writer's defaults, for compatibility with older readers.
-pub(crate) fn encodings(schema: &Schema, level: ZstdLevel) -> WriterPropertiesBuilder {
-    let mut builder = WriterProperties::builder()
-        .set_created_by(concat!("headwater version ", env!("CARGO_PKG_VERSION")).to_owned())
-        .set_compression(Compression::ZSTD(level))
-        .set_statistics_enabled(EnabledStatistics::None);
-    let names = Column::ALL.map(|column| (column.name_in(schema), column));
-    for field in schema.fields() {
-        let path = ColumnPath::from(field.name().as_str());
-        let column = names.iter().find(|(name, _)| name == field.name()).map(|(_, column)| *column);
-        let is_for_iceberg = field.metadata().contains_key(PARQUET_FIELD_ID_META_KEY);
-        let increasing = if is_for_iceberg { Encoding::PLAIN } else { Encoding::DELTA_BINARY_PACKED };
-        // The types matter, because a selection of fields alone can have the names of a raw table.
-        builder = match (column, field.data_type()) {
-            (Some(Column::Offset | Column::Timestamp), DataType::Int64 | DataType::Timestamp(..)) => builder
-                .set_column_statistics_enabled(path.clone(), EnabledStatistics::Page)
-                .set_column_dictionary_enabled(path.clone(), false)
-                .set_column_encoding(path, increasing),
-            (Some(Column::Value), DataType::Binary) => builder.set_column_dictionary_enabled(path, false),
-            (Some(Column::Key | Column::Topic | Column::TimestampType), _) => builder,
-            _ if field.name() == VALUE_RAW || field.data_type().is_floating() => builder,
-            _ => builder.set_column_statistics_enabled(path, EnabledStatistics::Chunk),
-        };
-    }
-    builder
 }
 
 /// Keeps the kind of an I/O error, such as a full disk.

@@ -12,6 +12,7 @@ mod bare;
 mod columns;
 mod convert;
 pub(crate) mod download;
+mod encodings;
 mod file;
 mod folders;
 mod footer;

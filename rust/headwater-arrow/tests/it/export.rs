@@ -1,10 +1,11 @@
 //! The files of a table. Commits, kills and power failures are tested in `tests/lake`.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMicrosecondType;
-use arrow_array::{RecordBatch, RecordBatchReader};
+use arrow_array::{ArrayRef, Float64Array, Int64Array, RecordBatch, RecordBatchReader, StringArray};
 use bytes::Bytes;
 use headwater_arrow::exports::*;
 use headwater_arrow::*;
@@ -12,6 +13,7 @@ use headwater_env::sim::SimDisk;
 use headwater_env::{Disk, crashsafe};
 use headwater_record::Compression;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use parquet::basic::Encoding;
 
 use crate::model::*;
 use crate::typed::{sources_of, values};
@@ -67,6 +69,47 @@ fn a_finished_file_is_durable_and_holds_every_row_with_statistics() {
         let expected = ["partition", "offset", "timestamp"].contains(&column.column_path().string().as_str());
         assert_eq!(column.statistics().is_some(), expected, "{}", column.column_path());
     }
+}
+
+#[test]
+fn each_column_of_a_large_group_is_stored_as_suits_its_values() {
+    let rows = || 0..20_000i64;
+    let scattered = |row: i64| row.wrapping_mul(0x2545_f491_4f6c_dd1d);
+    let texts = |count: i64| StringArray::from_iter_values(rows().map(|row| format!("text-{}", row % count)));
+    let columns: [(&str, ArrayRef, Encoding); 6] = [
+        (
+            "id",
+            Arc::new(Int64Array::from_iter(rows().map(|row| (row % 7 > 0).then_some(row)))),
+            Encoding::DELTA_BINARY_PACKED,
+        ),
+        ("hash", Arc::new(Int64Array::from_iter_values(rows().map(scattered))), Encoding::PLAIN),
+        (
+            "ratio",
+            Arc::new(Float64Array::from_iter_values(rows().map(|row| row as f64 / 7.0))),
+            Encoding::PLAIN,
+        ),
+        ("note", Arc::new(texts(20_000)), Encoding::PLAIN),
+        ("city", Arc::new(texts(1500)), Encoding::RLE_DICTIONARY),
+        ("empty", Arc::new(Int64Array::new_null(20_000)), Encoding::RLE_DICTIONARY),
+    ];
+    let batch =
+        RecordBatch::try_from_iter(columns.iter().map(|(name, array, _)| (name, array.clone()))).unwrap();
+    let disk = SimDisk::new(1);
+    let mut file =
+        TableFile::create(&disk, Path::new(FILE), &TableColumns(batch.schema()), 1, &Pool::new(2)).unwrap();
+    for (start, length) in [(0, 5), (5, 12_000), (12_005, 7995)] {
+        file.write(&batch.slice(start, length)).unwrap();
+    }
+    file.finish().unwrap();
+    let reader = ParquetRecordBatchReaderBuilder::try_new(bytes_of(&disk)).unwrap();
+    for (chunk, (name, _, expected)) in reader.metadata().row_group(0).columns().iter().zip(columns) {
+        assert!(chunk.encodings().any(|encoding| encoding == expected), "{name}");
+        assert_eq!(chunk.dictionary_page_offset().is_some(), expected == Encoding::RLE_DICTIONARY, "{name}");
+    }
+    assert_eq!(
+        reader.with_batch_size(20_000).build().unwrap().next().unwrap().unwrap().columns(),
+        batch.columns()
+    );
 }
 
 #[test]
