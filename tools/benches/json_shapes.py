@@ -29,6 +29,8 @@ class Shape(NamedTuple):
     codec: str | None = None
     #: The options that DuckDB's `read_json` needs for this shape.
     options: str = ""
+    #: The select list with which DuckDB gets the same fields as Headwater.
+    fields: str = "*"
 
 
 def appended(members: str) -> str:
@@ -56,6 +58,12 @@ _SHUFFLED = "list_sort([(draw(n, i, 1000), member) FOR member, i IN string_split
 _TEXT = sentence("['Größe', 'доставка', '配送', 'café', 'ok', '😀']")
 _VALUE = """CASE i % 3 WHEN 0 THEN '"text-' || draw(n, i, 100) || '"' ELSE draw(n, i, 10000)::text END"""
 _FRAME = """'	at com.example.shop.Orders.place(Orders.java:' || draw(n, i, 900) || ') "a\\b"'"""
+_SOURCE = """{'version': '3.3.1.Final', 'connector': 'postgresql', 'name': 'shop', 'ts_ms': 1767225600000 + 7 * n,
+    'snapshot': 'false', 'db': 'shop', 'sequence': '["' || 24023128 + 312 * n || '"]', 'schema': 'public',
+    'table': 'orders', 'txId': 555 + n // 3, 'lsn': 24023128 + 312 * n, 'xmin': NULL}"""
+_EVENT = f"""json_object(
+    'before', if(n % 3 = 0, NULL, line::json), 'after', if(n % 30 = 1, NULL, line::json), 'source', {_SOURCE},
+    'op', if(n % 3 = 0, 'c', if(n % 30 = 1, 'd', 'u')), 'ts_ms', 1767225600100 + 7 * n, 'transaction', NULL)::text"""
 UNTIDY = {
     "varying order": Shape(FLAT, f"'{{' || array_to_string([pair[2] FOR pair IN {_SHUFFLED}], ',') || '}}'"),
     "labels of 3,000 keys": Shape(ORDER, labels("'label-' || (600 * i + draw(n, i, 600))")),
@@ -99,6 +107,9 @@ UNTIDY = {
         options=", format = 'newline_delimited', ignore_errors = true",
     ),
     "pretty printing": Shape(NESTED, "json_pretty(line)"),
+    "Debezium": Shape(
+        FLAT, _EVENT, fields="unnest(coalesce(after, before)), op AS __op, source.ts_ms AS __source_ts_ms"
+    ),
     **{f"a batch for each record, {codec}": Shape(NESTED, codec=codec) for codec in ("none", "lz4", "zstd", "gzip")},
 }
 SHAPES = UNIFORM | UNTIDY

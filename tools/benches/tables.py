@@ -33,10 +33,12 @@ import duckdb
 import headwater
 import polars as pl
 from headwater._headwater import forget_inferences
-from json_shapes import SHAPES, UNIFORM, UNTIDY, lines_of, rows_in
+from json_shapes import SHAPES, UNIFORM, UNTIDY, Shape, lines_of, rows_in
 from results import record
 
 GROUP_BY = "SELECT country, status, sum(amount) FROM {} GROUP BY ALL ORDER BY ALL"
+#: The share of one thread is measured with this many, because the calling thread is also one of DuckDB's.
+MANY_THREADS = 16
 #: The first event of `--questions`. Each hour has the same number of events, however large the topic is.
 START = datetime(2026, 1, 1, tzinfo=UTC)
 EVENTS_PER_HOUR = 18_000
@@ -85,10 +87,10 @@ def shape_of(table: Any) -> tuple[int, int]:
     return len(table), sum(not name.startswith("__") for name in table.column_names)
 
 
-def tasks(topic: str, cluster: Any, file: Path, threads: int | None, json_options: str = "") -> list[Task]:
+def tasks(topic: str, cluster: Any, file: Path, threads: int | None, shape: Shape) -> list[Task]:
     table = headwater.Topic(topic, cluster)
     out = file.with_name("out")
-    lines = f"read_json('{file}'{json_options})"
+    lines = f"(SELECT {shape.fields} FROM read_json('{file}'{shape.options}))"
     options = {"columns": ["__fields"], "threads": threads}
 
     def theirs() -> duckdb.DuckDBPyConnection:
@@ -157,10 +159,11 @@ def serial_share(work: Callable[[], Any], folder: Path) -> float:
     return max(each for name, each in spent if name != "headwater-pool") / sum(each for _, each in spent)
 
 
-def compare(label: str, task: Task, folder: Path, rounds: int) -> float:
-    """Returns how many times as fast as DuckDB the task is."""
-    # This run comes first, so that it also imports what the task needs.
-    share = 100 * serial_share(task.ours, folder) if Path("/proc/self/schedstat").exists() else math.nan
+def compare(label: str, task: Task, spread: Task, folder: Path, rounds: int) -> float:
+    """Returns how many times as fast as DuckDB the task is. `spread` is the same task with `MANY_THREADS`."""
+    # This imports what the task needs.
+    timed(task.ours, folder)
+    share = 100 * serial_share(spread.ours, folder) if Path("/proc/self/schedstat").exists() else math.nan
     ours = []
     theirs = []
     cores = []
@@ -196,8 +199,9 @@ def compare_shape(shape: str, options: argparse.Namespace) -> list[float]:
                 fill(broker, shape, lines, file, partitions)
                 cluster = broker.bootstrap_servers if options.tcp else broker
                 label = f"{shape}, {partitions} partition{'s' * (partitions > 1)}{', over TCP' * options.tcp}"
-                for task in tasks("orders", cluster, file, options.threads, SHAPES[shape].options):
-                    ratios.append(compare(label, task, folder, options.rounds))
+                both = (tasks("orders", cluster, file, each, SHAPES[shape]) for each in (options.threads, MANY_THREADS))
+                for task, spread in zip(*both, strict=True):
+                    ratios.append(compare(label, task, spread, folder, options.rounds))
                 if codec:
                     scan = headwater.scan("orders", cluster, columns=["offset"], value_format="bytes")
                     print(f"{label}, only reading and decompressing: {timed(scan.to_arrow, folder)[1]:.3f} s")
