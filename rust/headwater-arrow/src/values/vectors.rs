@@ -132,7 +132,7 @@ impl Strings {
         let mut quotes = bytes.simd_eq(b'"').to_bitmask() & !escaped;
         let mut backslashes = bytes.simd_eq(b'\\').to_bitmask() & !escaped;
         while backslashes != 0 {
-            let first = lowest_bit(backslashes);
+            let first = backslashes.isolate_lowest_one();
             backslashes ^= first;
             // Outside of a string, a backslash escapes nothing.
             if (u64::from((quotes & (first - 1)).count_ones()) ^ self.inside) & 1 == 1 {
@@ -147,11 +147,6 @@ impl Strings {
         self.inside = (inside >> 63).wrapping_neg();
         !inside
     }
-}
-
-#[inline(always)]
-fn lowest_bit(bits: u64) -> u64 {
-    bits & bits.wrapping_neg()
 }
 
 /// What a text lacks at its end.
@@ -183,7 +178,7 @@ fn nested_end_with<S: Simd>(
         let mut closing = bytes.simd_eq(close).to_bitmask() & outside;
         let mut closed = 0;
         while closing != 0 {
-            let first = lowest_bit(closing);
+            let first = closing.isolate_lowest_one();
             closed += 1;
             if closed == depth + (opening & (first - 1)).count_ones() as usize {
                 return Ok(at + first.trailing_zeros() as usize + 1);
@@ -216,7 +211,7 @@ fn find_separators_with<S: Simd>(simd: S, text: &[u8], start: usize, out: &mut V
         let mut brackets = opening | (bytes | b' ').simd_eq(b'}').to_bitmask() & outside;
         let mut top_level = if depth == 0 { u64::MAX } else { 0 };
         while brackets != 0 {
-            let first = lowest_bit(brackets);
+            let first = brackets.isolate_lowest_one();
             let before = first - 1;
             if first & opening == 0 && depth == 0 {
                 append_positions(commas & top_level & before | first, at, out);
