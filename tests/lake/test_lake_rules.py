@@ -182,14 +182,56 @@ def test_a_column_is_dropped_from_an_existing_table(local: Lake) -> None:
 
 
 @pytest.mark.filterwarnings("ignore::RuntimeWarning")
-def test_raw_columns_of_an_existing_table_must_be_dropped_too(directory: Lake) -> None:
-    directory.send([{"email": EMAIL}] * 10)
-    send_text(directory, EMAIL)
-    directory.export()
+def test_raw_columns_are_only_dropped_once_no_bad_row_needs_them(local: Lake) -> None:
+    with_raw = ["email", "__value_error", "__value_raw"]
+    local.send([{"email": EMAIL, "code": 1}] * 10)
+    local.export(bad_rows="column")
+    local.send([{"email": EMAIL, "code": "timeout"}])
+    send_text(local, EMAIL)
+    local.export()
+    for drop in ("email", with_raw):
+        with pytest.raises(MisuseError, match=r"(?s)for good: 2\n.*retype.*lake erase.*`__value_error != null`"):
+            local.export(drop=drop)
+    assert local.read()["__value_raw"].null_count == 10
+
+    local.export(retype=True, value_schema="code string, ...")
+    with pytest.raises(MisuseError, match="for good: 1"):
+        local.export(drop=with_raw)
+    assert lake.erase(local.to, "__value_error != null").rows == 1
     with pytest.raises(MisuseError, match="in `__value_error`; `__value_raw`"):
-        directory.export(drop="email")
-    directory.export(drop=["email", "__value_error", "__value_raw"])
-    assert EMAIL.encode() not in stored_bytes(directory.to)
+        local.export(drop="email")
+    local.export(drop=with_raw)
+    assert sorted(local.column("code")) == ["1"] * 10 + ["timeout"]
+    assert not {*with_raw} & {*local.read().column_names}
+    assert local.format != "parquet" or EMAIL.encode() not in stored_bytes(local.to)
+
+
+def test_a_column_with_folders_cannot_be_dropped(local: Lake) -> None:
+    local.send([{"city": "Oslo"}])
+    local.export(partition_by="city")
+    with pytest.raises(MisuseError, match=r"(?s)is partitioned by `city`.*new table"):
+        local.export(drop="city")
+    assert local.column("city") == ["Oslo"]
+
+
+@pytest.mark.parametrize("values", [("junk", '{"n": "x"}'), ('{"n": "x"}', "junk")])
+def test_the_hint_fits_the_first_bad_record(directory: Lake, values: tuple[str, str]) -> None:
+    directory.send([{"email": EMAIL}])
+    directory.export(drop="email")
+    for value in values:
+        send_text(directory, value)
+    with pytest.raises(CorruptRecordError, match="at offset 1 ") as stop:
+        directory.export()
+    assert ("retype" in stop.value.hint) == (values[0] != "junk")
+
+
+def test_the_hint_for_a_value_ignores_a_later_bad_key(directory: Lake) -> None:
+    send_text(directory, '{"n": 1}', key='{"id": 1}')
+    directory.export(key_format="json")
+    send_text(directory, '{"n": "x"}', key='{"id": 2}')
+    send_text(directory, '{"n": 3}', key='{"id": "x"}')
+    with pytest.raises(CorruptRecordError, match=r'(?s)at offset 1 .*value_schema="n string, \.\.\."'):
+        directory.export()
 
 
 def test_retype_keeps_the_rules(directory: Lake) -> None:

@@ -108,7 +108,7 @@ class Writer:
 
     def _check_commit(self, feed: Feed, table: Table, records: ExportPlan, before: State, after: State) -> None:
         """Stops a commit that the table cannot take, and warns of what the user may not expect."""
-        check_columns(table.state, after)
+        check_columns(table, after)
         if table.state and _dropped_fields(before, after):
             _check_no_stored_copies(table, before, after)
         if not self._send_dead_letters:

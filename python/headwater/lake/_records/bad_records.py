@@ -14,7 +14,7 @@ from headwater._headwater import ExportPlan, Inference, TableColumns
 from headwater.errors import CorruptRecordError, MisuseError
 from headwater.lake._messages import warn
 from headwater.lake._records.columns import ERROR_COLUMNS
-from headwater.lake._records.engine_text import advice_for_exports, without_values
+from headwater.lake._records.engine_text import advice_for_exports, is_misfit, without_values
 from headwater.lake._records.plans import fetching
 from headwater.lake._records.schema_hints import KEY_TYPE_HINT, type_change_hint
 from headwater.lake._state.reading import Reading, Unchosen
@@ -61,7 +61,7 @@ def bad_rows_option(destination: Destination, reading: Reading, given: Reading) 
 def check_fits(records: ExportPlan, state: State) -> None:
     """Raises a `CorruptRecordError` at the first misfit, unless the user has accepted misfits."""
     if problem := first_misfit(records, state):
-        raise _error(problem, records, state)
+        raise _error(problem, records, state, names_misfit=True)
 
 
 def first_misfit(records: ExportPlan, state: State) -> str | None:
@@ -95,7 +95,7 @@ def naming_choices(records: ExportPlan, state: State) -> Iterator[None]:
         # No option helps with a damaged batch. Errors of the current state and of the filter already have their hints.
         if not error.arguments or {"current_state", "filter"} & {*error.arguments}:
             raise
-        own = _error(error.message, records, state)
+        own = _error(error.message, records, state, names_misfit=is_misfit(error.message))
         advice = advice_for_exports(error)
         hint = f"{advice}; otherwise, {own.hint}" if advice else own.hint
         raise CorruptRecordError(own.message, error.code, hint=hint, arguments=error.arguments | _ARGUMENTS) from None
@@ -121,11 +121,11 @@ def naming_filter_choices(state: State, destination: Destination) -> Iterator[No
         raise CorruptRecordError(error.message, error.code, hint=hint, arguments=error.arguments | _ARGUMENTS) from None
 
 
-def _error(problem: str, records: ExportPlan, state: State) -> CorruptRecordError:
-    """Returns the error for a bad record. Its hint offers another type, dead letters, and a row of nulls."""
+def _error(problem: str, records: ExportPlan, state: State, *, names_misfit: bool) -> CorruptRecordError:
+    """Returns the error for a bad record. Its hint offers dead letters, a row of nulls, and a type for a misfit."""
     choices = ["`dead_letters` sends such records to a topic"]
-    if _may_have_misfits(records, state):
-        choices.insert(0, type_change_hint(records.inference.misfits if records.inference else [], state))
+    if names_misfit and _may_have_misfits(records, state):
+        choices.insert(0, type_change_hint(problem, records.inference.misfits if records.inference else [], state))
     keep = '`bad_rows="column"` stores null, and keeps the record in `__value_raw`'
     if state.reading.leaves_out_fields:
         # The quoted value may be an object with fields that the table leaves out.

@@ -13,6 +13,11 @@ def without_values(message: str) -> str:
     return message.partition(", got ")[0]
 
 
+def is_misfit(message: str) -> bool:
+    """Returns whether the record was decoded, and only has a value that does not fit its column."""
+    return message.partition(" is bad: ")[2].startswith("field `")
+
+
 def advice_for_exports(error: HeadwaterError) -> str:
     """Returns the hint without its last clause if that suggests `bad_rows`, which an export explains differently."""
     hint = error.hint or ""

@@ -14,7 +14,11 @@ def schema_field(name: str, type: str) -> str:
     return f"{name if name.isidentifier() else quoted(name)} {type}"
 
 
-def type_change_hint(misfits: Sequence[str], state: State) -> str:
+def type_change_hint(problem: str, misfits: Sequence[str], state: State) -> str:
+    """Suggests a type for the record that `problem` describes. `misfits` also has the fields of the later records."""
+    of_values = [name for name in misfits if not name.startswith(state.record.key)]
+    if any(f"`{name}`" in problem for name in of_values):
+        misfits = of_values
     schema = "the new type in `value_schema`"
     if any(name.startswith(state.record.key) for name in misfits):
         if state.has_keys:

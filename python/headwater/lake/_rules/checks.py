@@ -1,4 +1,4 @@
-"""Stops a commit whose columns or options could reveal a dropped or hashed field. It only looks at names.
+"""Stops a commit whose columns or options could reveal a dropped or hashed field. It looks at no field's values.
 
 A column that may be a copy of such a field needs a rule of its own, which can be `keep`.
 """
@@ -13,6 +13,8 @@ from headwater.errors import MisuseError
 from headwater.lake._messages import listed
 from headwater.lake._state.rules import Rules, field_names, field_paths, filtered_field
 from headwater.lake._state.state import State
+from headwater.lake._tables.stored_rows import count_bad_rows
+from headwater.lake._tables.table import Table
 
 # The columns with a whole key or value, or with a reason that quotes a part of it.
 RAW_COLUMNS = (DECODED.value, "__key_bytes", *VALUE_ERRORS, *KEY_ERRORS)
@@ -22,13 +24,15 @@ ARGUMENTS = dict.fromkeys(
 _CHOICE = "add it to `drop` or `hash`, or to `keep` if the table may store it"
 
 
-def check_columns(stored: State | None, after: State) -> None:
+def check_columns(table: Table, after: State) -> None:
     """Raises a `MisuseError` unless the rules apply to all that a table would store in the state `after`."""
     if not after.reading.rules:
         return
     _check_applicable(after)
-    if stored and stored.reading.has_had_rows:
-        _check_no_stored_field_is_hashed(stored, after.reading.rules)
+    if table.state and table.state.reading.has_had_rows:
+        _check_no_stored_field_is_hashed(table.state, after.reading.rules)
+        _check_no_stored_bad_rows(table, table.state)
+    _check_no_raw_columns(after)
     _check_filter(after)
     _check_key_and_headers(after)
     _check_similar_names(after)
@@ -38,9 +42,6 @@ def _check_applicable(state: State) -> None:
     if state.reading.has_had_rows and not state.reading.has_fields:
         hint = "name their `value_format`, limit the rules to other topics with `TOPIC:`, or `exclude` this one"
         raise rule_error("`drop` and `hash` need values with fields, but these have none", hint)
-    if raw := [f"`{name}`" for name in RAW_COLUMNS if name in state.fields.names]:
-        hint = "leave these out of `columns`, and omit `original_values`; if they are stored, add them to `drop`"
-        raise rule_error(f"the table would still have the dropped or hashed fields in {listed(raw)}", hint)
     identity = [
         DECODED.partition,
         DECODED.offset,
@@ -50,6 +51,33 @@ def _check_applicable(state: State) -> None:
     ]
     if needed := [name for name in identity if state.reading.rules.removes_part_of(name)]:
         raise rule_error(f"`drop` and `hash` do not apply to `{needed[0]}`", None)
+    if dropped := [name for name in state.partitioning.sources if state.reading.rules.drops(name)]:
+        raise MisuseError(
+            f"the table is partitioned by `{dropped[0]}`, so it cannot drop that column",
+            hint="export to a new table without this column in `partition_by`",
+            arguments={"partition_by": None},
+        )
+
+
+def _check_no_stored_bad_rows(table: Table, stored: State) -> None:
+    """A table with rules has no raw columns, and these have the only copy of a bad row's values."""
+    errors = [name for name in (VALUE_ERRORS[0], KEY_ERRORS[0]) if name in stored.fields.names]
+    if errors and (count := sum(count_bad_rows(table, file, stored) for file in table.files())):
+        raw = [f"`{name}`" for name in (VALUE_ERRORS[1], KEY_ERRORS[1]) if name in stored.fields.names]
+        conditions = " or ".join(f"`{name} != null`" for name in errors)
+        raise MisuseError(
+            f"`drop` and `hash` need a table without {' and '.join(raw)}, but it has bad rows that would then lose "
+            f"their records' values for good: {count:,}",
+            hint="first repair them in an export with `retype=True` and other types in `value_schema`, or remove them "
+            f"with `headwater lake erase` and {conditions}",
+            arguments=ARGUMENTS | {"retype": None, "value_schema": None},
+        )
+
+
+def _check_no_raw_columns(state: State) -> None:
+    if raw := [f"`{name}`" for name in RAW_COLUMNS if name in state.fields.names]:
+        hint = "leave these out of `columns`, and omit `original_values`; if they are stored, add them to `drop`"
+        raise rule_error(f"the table would still have the dropped or hashed fields in {listed(raw)}", hint)
 
 
 def _check_no_stored_field_is_hashed(stored: State, rules: Rules) -> None:
