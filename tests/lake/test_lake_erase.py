@@ -10,6 +10,7 @@ from unittest.mock import patch
 
 import deltalake
 import headwater
+import pyarrow.parquet as pq
 import pytest
 from headwater import lake
 from headwater.errors import HeadwaterError, MisuseError
@@ -334,3 +335,47 @@ def test_a_purge_in_a_catalog_says_that_uncommitted_files_can_remain(
     assert done == lake.Erasure(1, 1, has_history=False, may_have_orphans=True)
     main(action="erase", location="raw.t", filter=OF_ANN, json=False, dry_run=False, purge=True, catalog=catalog)
     assert "`remove_orphan_files` deletes" in capsys.readouterr().err
+
+
+def test_a_part_of_a_text_does_not_match_a_bad_row(directory: Lake) -> None:
+    directory.send([{"name": "Bob"}])
+    directory.export(bad_rows="column")
+    names = ["Ann Smith", 'Ann" Smith', ["Ann Smith", "Bob, Ann, Eve"], {"first": "Mary Ann"}, "Ann", ["a", "Ann"], ""]
+    directory.send([{"n": "x", "name": name} for name in names])
+    send_text(directory, '{"name": "Ann Smith", "n', "a text, without a name", json.dumps(json.dumps({"name": "Ann"})))
+    directory.export()
+    assert lake.erase(directory.to, 'name = ""').rows == 1
+    assert lake.erase(directory.to, "name = Ann").rows == 3
+    assert len(directory.read()) == 7
+
+
+@pytest.mark.parametrize(
+    ("raw", "condition"),
+    [
+        ("error 7 of 9", "id != 7"),
+        ('{"id": 7', "id = 7"),
+        ('{"id": 7', "id != 7"),
+        ('{"name": "Ann', "name = Ann"),
+        ('{"n": "x", "id": 8, "friend": {"id": 7}}', "id = 7"),
+        (f'{{"email": "bob", "from": "{EMAIL}", "', OF_ANN),
+    ],
+)
+def test_a_row_that_may_be_of_someone_else_stops_an_erasure(directory: Lake, raw: str, condition: str) -> None:
+    directory.send([ANN | {"id": 7, "name": "Ann"}, BOB | {"id": 8, "name": "Bob"}])
+    directory.export(bad_rows="column")
+    send_text(directory, raw)
+    directory.export()
+    with pytest.raises(MisuseError, match="to keep such records") as raised:
+        lake.erase(directory.to, condition)
+    guard = str(raised.value).split("add `")[1].split("`")[0]
+    assert lake.erase(directory.to, f"{condition} {guard}").rows == 1
+    assert list(filter(None, directory.column("__value_raw"))) == [raw.encode()]
+
+
+def test_cut_bytes_in_a_table_of_bytes(directory: Lake) -> None:
+    send_text(directory, '{"id": 7}', '{"id": 7')
+    directory.export(value_format="bytes")
+    with pytest.raises(MisuseError, match=r'add `and \$ != null and \$ != "TEXT"`'):
+        lake.erase(directory.to, "id = 7")
+    assert lake.erase(directory.to, r'id = 7 and $ != null and $ != "{\"id\": 7"').rows == 1
+    assert pq.read_table(directory.to)["value"].to_pylist() == [b'{"id": 7']

@@ -11,7 +11,7 @@ import pyarrow as pa
 from headwater._headwater import FieldFilter, TableRows
 from headwater._sources.names import KEY_ERRORS, OPTIONAL_COLUMNS, VALUE_ERRORS
 from headwater.errors import MisuseError
-from headwater.lake._commits.raw_search import Match, has_field, has_value, is_object
+from headwater.lake._commits.raw_search import Match, as_object, has_field, has_value
 from headwater.lake._state.rules import ADDRESS, digest, field_paths, filtered_field
 from headwater.lake._state.state import State
 
@@ -104,7 +104,7 @@ class _InRaw(NamedTuple):
         else:
             found = has_value(raw, condition.field, condition.operand)
         # The filter was right about an object, unless it is a bad row's: that may be in an envelope.
-        return Match.NO if found and not self.is_bad and is_object(raw) else found
+        return Match.NO if found and not self.is_bad and as_object(raw) is not None else found
 
 
 class _Test(NamedTuple):
@@ -117,7 +117,7 @@ class _Test(NamedTuple):
 
     def evaluate(self, batch: _Batch) -> list[Match]:
         found = _any_of([each.evaluate(batch) for each in self.searches], len(batch.rows))
-        return [Match.of(each != Match.YES) for each in found] if self.is_negated else found
+        return [each.negated() for each in found] if self.is_negated else found
 
 
 class Matcher:
@@ -213,11 +213,16 @@ class Matcher:
         return TableRows(arrow.filter(pa.array([each == Match.NO for each in found], pa.bool_())))
 
     def _unclear_error(self, batch: pa.RecordBatch, row: int) -> MisuseError:
-        raw = next(filter(None, (_as_bytes(batch, name)[row] for name in [*self._raw, self._raw_key])))
-        guards = [f"and {'.'.join(each.path)} != null" for each in self._conditions if each.operator in _EQUAL]
+        raws = {name: _as_bytes(batch, name)[row] for name in [*self._raw, self._raw_key]}
+        column, raw = next((name, raw) for name, raw in raws.items() if raw)
+        compared = [each for each in self._conditions if each.operator in (*_EQUAL, "!=") and each.field]
+        guards = [f"and {'.'.join(each.path)} != null" for each in compared if not has_field(raw, each.field)]
+        # A record that has these fields can only be told by its error or by its text.
+        error_column = next((error for error, name in (VALUE_ERRORS, KEY_ERRORS) if name == column), None)
+        guard = " ".join(guards) or (f"and {error_column} = null" if error_column else 'and $ != null and $ != "TEXT"')
         return MisuseError(
             f"a record that is stored raw has a value of the filter, but not as a field: {raw[:_SHOWN_BYTES]!r}",
-            hint=f'to keep such records, add `{" ".join(guards)}`; to erase them, name their text: `$ ~ "TEXT"`',
+            hint=f'to keep such records, add `{guard}`; to erase them, name their text: `$ ~ "TEXT"`',
         )
 
     def _raw_columns(self, condition: _Condition) -> list[str]:

@@ -2,11 +2,14 @@
 
 For `id = 7` in the bytes of a bad row:
 
-    {"id": 7, "qt             YES        the key and the value
-    [{"ID": "7"}]             YES        at any depth, in any case, quoted or not
-    {"id": {"old": 7}}        YES        inside the value of the field
-    {"id": 70, "qty": 7}      NO         the value belongs to another field
-    error 7 of 9              UNCLEAR    nothing shows which field it is; an email address would be YES
+    {"id": 7, "qt                 YES        the key and the value
+    [{"ID": "7"}]                 YES        at any depth, in any case, quoted or not
+    {"id": {"old": 7}}            YES        inside the value of the field
+    {"id": 70, "qty": 7}          NO         the value belongs to another field
+    {"id": "7 b"}                 NO         the value is only a part of the text
+    {"id": 7                      UNCLEAR    the bytes may have been cut in the middle of 70
+    {"id": 8, "to": {"id": 7}}    UNCLEAR    the field itself has another value
+    error 7 of 9                  UNCLEAR    nothing shows which field it is; an email address would be YES
 """
 
 from __future__ import annotations
@@ -19,10 +22,8 @@ from enum import IntEnum
 
 from headwater.lake._state.rules import ADDRESS
 
-# Between a key and its value: spaces, quotes, which may be escaped, and the start of a list.
-_BEFORE_VALUE = rb'[\s\\"\[]*'
-# The start of a list or an object, and anything up to its end.
-_INSIDE_CONTAINER = rb"\s*[\[{][^\]}]*?"
+# The start of a list or an object, and anything up to its end. It only passes over whole strings.
+_INSIDE_CONTAINER = rb'\s*[\[{](?:[^\]}"]|"[^"]*")*?'
 _NOT_NULL = rb"(?!\s*null)"
 # A value must not be part of a longer word, number or email address.
 _WORD_START = rb"(?<![\w.@-])"
@@ -40,6 +41,18 @@ class Match(IntEnum):
     def of(holds: bool) -> Match:
         return Match.YES if holds else Match.NO
 
+    def negated(self) -> Match:
+        return Match(Match.YES - self)
+
+
+# A value that is not at its field: by whether it is an email address, and whether the bytes have that field.
+_ELSEWHERE = {
+    (True, False): Match.YES,
+    (True, True): Match.UNCLEAR,
+    (False, False): Match.UNCLEAR,
+    (False, True): Match.NO,
+}
+
 
 def has_field(raw: bytes, field: Sequence[str]) -> Match:
     """Returns whether the last name of `field` occurs as a key whose value is not null."""
@@ -51,22 +64,38 @@ def has_value(raw: bytes, field: Sequence[str], text: str) -> Match:
     spellings = {text.encode(), json.dumps(text)[1:-1].encode()}
     if not any(each in raw for each in spellings):
         return Match.NO
-    value = _WORD_START + _any_of(list(spellings)) + _WORD_END
+    value = _any_of(list(spellings))
     own_key = _any_key(field[-1:])
     # The key of a parent also counts, because a row is often bad for having a value in place of an object.
-    if re.search(_any_key(field) + _BEFORE_VALUE + value, raw) or re.search(own_key + _INSIDE_CONTAINER + value, raw):
-        return Match.YES
-    if is_object(raw) or not re.search(value, raw):
+    place = b"(?:" + _any_key(field) + b"|" + own_key + _INSIDE_CONTAINER + rb")[\s\[]*"
+    # Quotes are escaped if the JSON is inside a string. The closing one is then escaped like the opening one.
+    opened = place + rb'(?<!\\)(\\*)"' + value
+    unquoted = place + _WORD_START + value + _WORD_END
+    record = as_object(raw)
+    if re.search(opened + rb'\1"', raw) or (text and re.search(unquoted + rb"\s*[,\]}]", raw)):
+        return Match.UNCLEAR if _has_other_value(record, field, text) else Match.YES
+    if record is not None or not text:
         return Match.NO
-    if ADDRESS.fullmatch(text):
-        return Match.YES
-    return Match.NO if re.search(own_key, raw) else Match.UNCLEAR
+    if re.search(opened + rb"\\*\s*\Z", raw) or re.search(unquoted, raw):
+        return Match.UNCLEAR
+    if not re.search(_WORD_START + value + _WORD_END, raw):
+        return Match.NO
+    return _ELSEWHERE[bool(ADDRESS.fullmatch(text)), bool(re.search(own_key, raw))]
 
 
-def is_object(raw: bytes) -> bool:
+def as_object(raw: bytes) -> dict[str, object] | None:
+    """Returns None unless the bytes are a JSON object."""
     with suppress(ValueError, RecursionError):
-        return isinstance(json.loads(raw), dict)
-    return False
+        if isinstance(found := json.loads(raw), dict):
+            return found
+    return None
+
+
+def _has_other_value(record: object, field: Sequence[str], text: str) -> bool:
+    """Returns whether a record has a text or a number other than `text` exactly at the path `field`."""
+    for name in field:
+        record = record.get(name) if isinstance(record, dict) else None
+    return isinstance(record, str | int | float) and str(record) != text
 
 
 def _any_of(texts: Sequence[bytes]) -> bytes:
