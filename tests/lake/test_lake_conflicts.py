@@ -1,12 +1,18 @@
-"""Commands continue with the newest version if a purge deletes the manifests of the one that they have loaded."""
+"""Other writers of an Iceberg table: commands continue with the newest version, and commits leave no stray files."""
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
 
 import pytest
 from headwater import lake
+from headwater.lake._errors import ConflictError
 from headwater.lake._formats.detection import open_existing
+from headwater.lake._formats.iceberg.backend import Backend
 from headwater.lake._formats.iceberg.table import IcebergTable
 from headwater.lake._tables.commit import committing
 from headwater.lake._tables.file_writer import Encoding
@@ -50,3 +56,57 @@ def test_one_commit_rewrites_a_file_and_removes_another(iceberg: Lake) -> None:
         commit.rewrite([rewritten])
         commit.remove([removed])
     assert len(iceberg.column()) == 2
+
+
+def check_all_manifests_are_listed(iceberg: Lake) -> None:
+    table = iceberg.iceberg()
+    listed = {snapshot.manifest_list for snapshot in table.snapshots()}
+    listed |= {each.manifest_path for snapshot in table.snapshots() for each in snapshot.manifests(table.io)}
+    assert {str(path) for path in Path(iceberg.to).rglob("*.avro")} == listed
+
+
+def test_a_rejected_commit_leaves_no_manifest(iceberg: Lake) -> None:
+    iceberg.send(2)
+    assert iceberg.export(before_commit=iceberg.export).records == 0
+    check_all_manifests_are_listed(iceberg)
+
+
+def test_a_commit_that_conflicts_with_itself_keeps_its_manifests(
+    iceberg: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def commit_and_conflict(backend: Backend, *arguments: Any) -> None:
+        monkeypatch.undo()
+        backend.commit(*arguments)
+        # This removes the snapshot, but the next one inherits its manifest.
+        lake.erase(iceberg.to, "n = 0", purge=True)
+        raise ConflictError
+
+    monkeypatch.setattr(Backend, "commit", commit_and_conflict)
+    iceberg.send(2)
+    iceberg.export()
+    assert iceberg.column() == [1, 2, 3, 4, 5]
+
+
+def test_a_manifest_that_its_own_commit_has_merged_is_deleted(iceberg: Lake) -> None:
+    path = Path(iceberg.iceberg().metadata_location)
+    metadata = json.loads(path.read_text())
+    metadata["properties"]["commit.manifest.min-count-to-merge"] = "2"
+    path.write_text(json.dumps(metadata))
+    iceberg.send(2)
+    iceberg.export()
+    check_all_manifests_are_listed(iceberg)
+
+
+@pytest.mark.parametrize("retention", [{"min-snapshots-to-keep": 5}, {"max-snapshot-age-ms": 3_600_000}])
+def test_a_commit_keeps_the_retention_of_the_main_branch(iceberg: Lake, retention: dict[str, int]) -> None:
+    path = Path(iceberg.iceberg().metadata_location)
+    metadata = json.loads(path.read_text())
+    metadata["properties"]["history.expire.max-snapshot-age-ms"] = "0"
+    metadata["refs"]["main"] |= retention
+    path.write_text(json.dumps(metadata))
+    iceberg.send(2)
+    with patch("headwater.lake._formats.iceberg.in_directory.SNAPSHOTS_MAX", 1):
+        iceberg.export()
+    table = iceberg.iceberg()
+    assert retention.items() <= table.refs()["main"].model_dump().items()
+    assert len(table.snapshots()) == 3

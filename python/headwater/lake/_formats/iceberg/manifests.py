@@ -31,9 +31,16 @@ from headwater.lake._tables.files import NewFile
 
 
 class SnapshotWriter:
-    """Writes the files of one snapshot that follows `parent`. `table` has the columns and the partitioning for it."""
+    """Writes the files of one snapshot that follows `parent`. `table` has the columns and the partitioning for it.
+
+    Attributes:
+        paths: the files that it has begun to write.
+        unlisted: those of them that the snapshot does not need, because it has merged them.
+    """
 
     def __init__(self, table: PyIcebergTable, parent: Snapshot | None, sequence_number: int) -> None:
+        self.paths: list[str] = []
+        self.unlisted: set[str] = set()
         self._table = table
         self._metadata = table.metadata
         self._parent = parent
@@ -76,6 +83,7 @@ class SnapshotWriter:
             avro_compression=self._compression,
         ) as listing:
             listing.add_manifests(manifests)
+        self.unlisted = {*self.paths} - {location, *(each.manifest_path for each in manifests)}
         return Snapshot.model_validate(
             {
                 "snapshot-id": self._id,
@@ -169,7 +177,8 @@ class SnapshotWriter:
         )
 
     def _location(self, name: str) -> str:
-        return self._table.location_provider().new_metadata_location(name)
+        self.paths.append(self._table.location_provider().new_metadata_location(name))
+        return self.paths[-1]
 
     def _summary(
         self,

@@ -37,6 +37,9 @@ def expired_snapshots(metadata: TableMetadata, default_seconds: int) -> list[int
     """Returns the snapshots that were replaced longer ago than the table keeps them. Skips those of other branches."""
     kept_ms = int(metadata.properties.get("history.expire.max-snapshot-age-ms", 1000 * default_seconds))
     kept_min = max(int(metadata.properties.get("history.expire.min-snapshots-to-keep", 1)), 1)
+    if branch := metadata.refs.get("main"):
+        kept_ms = branch.max_snapshot_age_ms or kept_ms
+        kept_min = branch.min_snapshots_to_keep or kept_min
     main = {each.snapshot_id for each in history(metadata, metadata.current_snapshot())}
     named = {reference.snapshot_id for reference in metadata.refs.values()}
     for name, reference in metadata.refs.items():
@@ -75,7 +78,12 @@ def delete_unused_files(table: PyIcebergTable, earlier: Iterable[Snapshot], may_
         # Another exporter has expired a snapshot that this version still has, so the files in use are unknown.
         return
     # Delete a file before the one that lists it, so that another call can complete an interrupted one.
-    for path in [*filter(may_delete, data_files), *manifests, *removed]:
+    delete_files(table, [*filter(may_delete, data_files), *manifests, *removed])
+
+
+def delete_files(table: PyIcebergTable, paths: Iterable[str]) -> None:
+    """Deletes files in this order. Some may already be deleted."""
+    for path in paths:
         with suppress(FileNotFoundError):
             table.io.delete(path)
 

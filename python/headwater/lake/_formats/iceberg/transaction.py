@@ -8,6 +8,7 @@ which stops streams: the column has a new id, so they would read null.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from itertools import chain
 from typing import Any, NamedTuple
 
@@ -18,7 +19,8 @@ from pyiceberg.table import update
 from pyiceberg.table.snapshots import Operation
 
 from headwater._headwater import TableColumns
-from headwater.errors import StorageError
+from headwater.errors import HeadwaterError, StorageError
+from headwater.lake._errors import ConflictError
 from headwater.lake._formats.errors import unsupported_error
 from headwater.lake._formats.iceberg.backend import Backend
 from headwater.lake._formats.iceberg.columns import (
@@ -32,6 +34,7 @@ from headwater.lake._formats.iceberg.manifests import SnapshotWriter, manifest_e
 from headwater.lake._formats.iceberg.snapshots import (
     POSITION_PROPERTY,
     count_rows,
+    delete_files,
     delete_unused_files,
     expired_snapshots,
 )
@@ -73,6 +76,7 @@ class IcebergTransaction(Transaction):
     ) -> None:
         assert version.table is not None
         self.uploads: list[str] = []
+        self._writers: list[SnapshotWriter] = []
         self._backend = backend
         self._version = version
         self._base = loaded = version.table
@@ -115,14 +119,34 @@ class IcebergTransaction(Transaction):
         backend.claim()
         base = backend.with_credentials(self._base)
         denied = "ask for the right to write to its location"
-        with backend.conflict_if_outdated(base), backend.errors("write the files of", denied):
-            snapshots = self._write_snapshots(base, steps)
         properties = Updates((update.SetPropertiesUpdate(updates={STATE_PROPERTY: state.to_text()}),))
-        committed = backend.commit(backend.with_credentials(base), self._definition + snapshots + properties)
+        try:
+            with backend.conflict_if_outdated(base), backend.errors("write the files of", denied):
+                snapshots = self._write_snapshots(base, steps)
+            committed = backend.commit(backend.with_credentials(base), self._definition + snapshots + properties)
+        except ConflictError:
+            with suppress(HeadwaterError, OSError), backend.errors("delete files of"):
+                self._discard_manifests()
+            raise
         self._on_commit(committed)
         may_delete = backend.deletable(committed, deletes_replaced=self._deletes_replaced)
         if may_delete and committed.properties.get("gc.enabled", "true").lower() != "false":
             self._clean_up(committed, may_delete)
+
+    def _discard_manifests(self) -> None:
+        """Deletes the manifests of a rejected commit, which may have values of rows that the other writer has erased.
+
+        A request that was sent twice can conflict with itself after it has succeeded. So keep the listed files.
+        """
+        table = self._backend.load()
+        if table is None:
+            return
+        paths = {path for writer in self._writers for path in writer.paths}
+        earlier = {snapshot.snapshot_id for snapshot in self._base.snapshots()}
+        for snapshot in table.snapshots():
+            if snapshot.snapshot_id not in earlier:
+                paths -= {snapshot.manifest_list, *(each.manifest_path for each in snapshot.manifests(table.io))}
+        delete_files(table, paths)
 
     def _write_snapshots(self, base: PyIcebergTable, steps: Sequence[_Step]) -> Updates:
         before = self._version.schema.state
@@ -130,6 +154,8 @@ class IcebergTransaction(Transaction):
         retypings = self._version.retypings + has_new_ids
         rows = count_rows(base)
         head = base.current_snapshot()
+        # An update replaces the whole branch, including the retention that the owner has set for it.
+        branch = base.refs()["main"].model_dump() if "main" in base.refs() else {}
         changes: list[Any] = []
         for sequence_number, (operation, state, added, removed) in enumerate(
             steps, self._metadata.next_sequence_number()
@@ -138,9 +164,10 @@ class IcebergTransaction(Transaction):
             rows += sum(file.rows for file in added) - sum(file.rows for file in removed)
             position = state.position.to_json() | {"retypings": retypings, "rows": rows}
             writer = SnapshotWriter(self._backend.with_credentials(base, self._metadata), head, sequence_number)
+            self._writers.append(writer)
             paths = {file.path for file in removed}
             head = writer.write(operation, entries, paths, {POSITION_PROPERTY: to_text(position)})
-            reference = {"ref-name": "main", "type": "branch", "snapshot-id": head.snapshot_id}
+            reference = branch | {"ref-name": "main", "type": "branch", "snapshot-id": head.snapshot_id}
             changes += [
                 update.AddSnapshotUpdate(snapshot=head),
                 update.SetSnapshotRefUpdate.model_validate(reference),
@@ -169,6 +196,7 @@ class IcebergTransaction(Transaction):
                 table = self._backend.commit(table, snapshot_removal(expired))
                 self._on_commit(table)
             with self._backend.errors("delete files of"):
+                delete_files(table, [path for writer in self._writers for path in writer.unlisted])
                 delete_unused_files(table, self._base.metadata.snapshots, may_delete)
         except StorageError as error:
             if not error.retriable:
