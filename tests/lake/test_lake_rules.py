@@ -190,20 +190,40 @@ def test_raw_columns_are_only_dropped_once_no_bad_row_needs_them(local: Lake) ->
     send_text(local, EMAIL)
     local.export()
     for drop in ("email", with_raw):
-        with pytest.raises(MisuseError, match=r"(?s)for good: 2\n.*retype.*lake erase.*`__value_error != null`"):
+        with pytest.raises(MisuseError, match=r"(?s)for good: 2\n.*retype.*lake erase.*`__value_raw != null`"):
             local.export(drop=drop)
     assert local.read()["__value_raw"].null_count == 10
 
     local.export(retype=True, value_schema="code string, ...")
     with pytest.raises(MisuseError, match="for good: 1"):
         local.export(drop=with_raw)
-    assert lake.erase(local.to, "__value_error != null").rows == 1
+    assert lake.erase(local.to, "__value_raw != null").rows == 1
     with pytest.raises(MisuseError, match="in `__value_error`; `__value_raw`"):
         local.export(drop="email")
     local.export(drop=with_raw)
     assert sorted(local.column("code")) == ["1"] * 10 + ["timeout"]
     assert not {*with_raw} & {*local.read().column_names}
     assert local.format != "parquet" or EMAIL.encode() not in stored_bytes(local.to)
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+def test_bad_rows_without_a_reason_also_keep_their_raw_column(directory: Lake) -> None:
+    directory.send([{"email": EMAIL}])
+    send_text(directory, "junk")
+    directory.export(bad_rows="column", columns=["n", "email", "__value_raw"])
+    with pytest.raises(MisuseError, match="for good: 1"):
+        directory.export(drop=["email", "__value_raw"])
+    assert lake.erase(directory.to, "__value_raw != null").rows == 1
+    directory.export(drop=["email", "__value_raw"])
+    assert directory.column() == [0]
+
+
+def test_the_hint_for_a_key_names_its_schema(directory: Lake) -> None:
+    send_text(directory, '{"n": 1, "email": "a"}', key="1")
+    directory.export(key_format="json", key_schema="long", drop="email", keep="__key")
+    send_text(directory, '{"n": 2}', key='"x"')
+    with pytest.raises(CorruptRecordError, match="the new type in `key_schema`"):
+        directory.export()
 
 
 def test_a_column_with_folders_cannot_be_dropped(local: Lake) -> None:

@@ -18,6 +18,10 @@ def is_misfit(message: str) -> bool:
     return message.partition(" is bad: ")[2].startswith("field `")
 
 
+def is_about_key(message: str) -> bool:
+    return ": the key at offset " in message.partition(" is bad: ")[0]
+
+
 def advice_for_exports(error: HeadwaterError) -> str:
     """Returns the hint without its last clause if that suggests `bad_rows`, which an export explains differently."""
     hint = error.hint or ""

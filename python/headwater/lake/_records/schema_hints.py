@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from headwater.lake._messages import quoted
+from headwater.lake._records.engine_text import is_about_key
 from headwater.lake._state.state import State
 
 KEY_TYPE_HINT = "the current state keeps the type of its keys, so export to a new table"
@@ -17,14 +18,13 @@ def schema_field(name: str, type: str) -> str:
 def type_change_hint(problem: str, misfits: Sequence[str], state: State) -> str:
     """Suggests a type for the record that `problem` describes. `misfits` also has the fields of the later records."""
     of_values = [name for name in misfits if not name.startswith(state.record.key)]
-    if any(f"`{name}`" in problem for name in of_values):
-        misfits = of_values
+    names_value = any(f"`{name}`" in problem for name in of_values)
     schema = "the new type in `value_schema`"
-    if any(name.startswith(state.record.key) for name in misfits):
+    if is_about_key(problem) or (len(of_values) < len(misfits) and not names_value):
         if state.has_keys:
             return KEY_TYPE_HINT
         schema = "the new type in `key_schema`"
-    elif misfits and state.reading.value_schema is None and (fields := _as_text(misfits, state.fields.types())):
+    elif of_values and state.reading.value_schema is None and (fields := _as_text(of_values, state.fields.types())):
         schema = f'`value_schema="{fields}"`'
     return f"one export with `retype=True` and {schema} changes the type of the column"
 

@@ -13,7 +13,7 @@ from headwater.errors import MisuseError
 from headwater.lake._messages import listed
 from headwater.lake._state.rules import Rules, field_names, field_paths, filtered_field
 from headwater.lake._state.state import State
-from headwater.lake._tables.stored_rows import count_bad_rows
+from headwater.lake._tables.stored_rows import Readers
 from headwater.lake._tables.table import Table
 
 # The columns with a whole key or value, or with a reason that quotes a part of it.
@@ -61,17 +61,29 @@ def _check_applicable(state: State) -> None:
 
 def _check_no_stored_bad_rows(table: Table, stored: State) -> None:
     """A table with rules has no raw columns, and these have the only copy of a bad row's values."""
-    errors = [name for name in (VALUE_ERRORS[0], KEY_ERRORS[0]) if name in stored.fields.names]
-    if errors and (count := sum(count_bad_rows(table, file, stored) for file in table.files())):
-        raw = [f"`{name}`" for name in (VALUE_ERRORS[1], KEY_ERRORS[1]) if name in stored.fields.names]
-        conditions = " or ".join(f"`{name} != null`" for name in errors)
+    raw = [name for name in (VALUE_ERRORS[1], KEY_ERRORS[1]) if name in stored.fields.names]
+    if raw and (count := _count_rows_with_any(table, stored, raw)):
+        conditions = " or ".join(f"`{name} != null`" for name in raw)
         raise MisuseError(
-            f"`drop` and `hash` need a table without {' and '.join(raw)}, but it has bad rows that would then lose "
-            f"their records' values for good: {count:,}",
+            f"`drop` and `hash` need a table without `{'` and `'.join(raw)}`, but it has bad rows that would then "
+            f"lose their records' values for good: {count:,}",
             hint="first repair them in an export with `retype=True` and other types in `value_schema`, or remove them "
             f"with `headwater lake erase` and {conditions}",
             arguments=ARGUMENTS | {"retype": None, "value_schema": None},
         )
+
+
+def _count_rows_with_any(table: Table, state: State, names: list[str]) -> int:
+    # Only rules need pyarrow.
+    import pyarrow as pa
+    import pyarrow.compute as pc
+
+    count = 0
+    for file in table.files():
+        with Readers(table) as readers:
+            for rows in readers.fields(file, state, names):
+                count += pc.count(pc.coalesce(*pa.record_batch(rows).columns)).as_py()
+    return count
 
 
 def _check_no_raw_columns(state: State) -> None:
