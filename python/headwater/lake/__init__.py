@@ -11,8 +11,8 @@ A table stores its offsets in the same commit as its files, so each record is ad
 directory needs no other package.
 """
 
-from headwater.lake._commits.erase import Erasure, erase
 from headwater.lake._commits.merge import merge
+from headwater.lake._erase.erase import Erasure, erase
 from headwater.lake._exporter import Exporter
 from headwater.lake._progress import Progress
 from headwater.lake._status import TableDescription, TableStatus, describe_table, status

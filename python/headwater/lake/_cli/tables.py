@@ -13,7 +13,7 @@ from headwater._display.html import counted
 from headwater._process.commands import FAILED
 from headwater._terminal import printable
 from headwater.lake._cli import DEFAULT_CONFIG
-from headwater.lake._commits.erase import Erasure, erase
+from headwater.lake._erase.erase import Erasure, erase
 from headwater.lake._messages import listed
 from headwater.lake._status import TableStatus, status
 

@@ -4,7 +4,6 @@
 
 - `writer.py` passes rows through `row_filter.py`, and appends them or hands them to `current.py`, which upserts.
 - `maintenance.py` decides when `retention.py` and `merge.py` run.
-- `erase.py` deletes the rows that `matching.py` finds, with `raw_search.py` for bytes that are not decoded.
 - `checks.py` and `rule_check.py` reject options before the first commit.
 - `failures.py` stores the error that has stopped a table.
 

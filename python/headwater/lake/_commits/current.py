@@ -61,6 +61,7 @@ def read_upsert(plan: ExportPlan, batches: Iterable[TableRows], state: State, *,
     latest = changes.finish()
     complete, partial = _split_partial(changes, latest)
     keyed = latest.filter(latest[KEY].is_valid()) if latest[KEY].null_count else latest
+    keys, partitions = keyed[KEY].combine_chunks(), keyed[state.record.partition].combine_chunks()
     return Upsert(
         state=after,
         bad_rows=bad_rows,
@@ -68,10 +69,7 @@ def read_upsert(plan: ExportPlan, batches: Iterable[TableRows], state: State, *,
         changes=changes,
         complete_changes=complete,
         partial_changes=partial,
-        changed_keys=keyed[KEY].combine_chunks(),
-        record_keys=keyed[state.record.key],
-        partitions=keyed[state.record.partition].combine_chunks(),
-        order_columns=changes.order_columns(keyed),
+        changed=_ChangedKeys(keys, keyed[state.record.key], partitions, changes.order_columns(keyed)),
         applied_truncations=applied,
         has_new_truncation=sorted(changes.truncations.values()) != applied,
         stores_canonical_keys=plan.formats.key_format == "bytes" or pa.types.is_binary(key_type),
@@ -112,6 +110,16 @@ def _split_partial(changes: Changes, latest: pa.Table) -> tuple[pa.Table, pa.Tab
 
 
 @dataclass(frozen=True)
+class _ChangedKeys:
+    """Each field has one entry for each changed key, in the same order."""
+
+    keys: pa.Array
+    record_keys: pa.ChunkedArray
+    partitions: pa.Array
+    order_columns: pa.Table
+
+
+@dataclass(frozen=True)
 class Upsert:
     """The last change of each key in the records of one commit."""
 
@@ -126,11 +134,7 @@ class Upsert:
     # unchanged. That value is then copied from the stored row.
     complete_changes: pa.Table
     partial_changes: pa.Table
-    # These four have one entry for each changed key, in the same order.
-    changed_keys: pa.Array
-    record_keys: pa.ChunkedArray
-    partitions: pa.Array
-    order_columns: pa.Table
+    changed: _ChangedKeys
     # The truncations of the source table that earlier commits have applied.
     applied_truncations: list[Truncation]
     has_new_truncation: bool
@@ -175,17 +179,17 @@ class Upsert:
 
         Also returns the keys whose change is stale, because their stored row is from a later record.
         """
-        if not len(self.changed_keys) and not self.has_new_truncation:
+        if not len(self.changed.keys) and not self.has_new_truncation:
             return pa.repeat(True, file.rows), []
         stale_keys = []
         keep = [pa.array([], pa.bool_())]
         for stored in _in_large_groups(self._read(readers, file, self._compared_columns())):
             keys = self._keys_of(stored)
             if self.stores_canonical_keys:
-                self.changes.check_spellings(pa.chunked_array([keys, self.changed_keys]))
+                self.changes.check_spellings(pa.chunked_array([keys, self.changed.keys]))
             survives = self.changes.survive_truncations(stored, self.applied_truncations)
             # For each row, the index of the change with its key. Null if there is none, or if the row is truncated.
-            change_indexes = pc.if_else(survives, pc.index_in(keys, self.changed_keys), None)
+            change_indexes = pc.if_else(survives, pc.index_in(keys, self.changed.keys), None)
             is_unchanged = change_indexes.is_null()
             is_newer = self._find_newer_rows(stored, change_indexes)
             if is_newer.true_count:
@@ -207,18 +211,18 @@ class Upsert:
 
         That is only possible if the key has moved to another partition. Within one, a change is always newer.
         """
-        change_partitions = self.partitions.take(change_indexes)
+        change_partitions = self.changed.partitions.take(change_indexes)
         stored_partitions = stored[self.state.record.partition]
         is_moved = pc.not_equal(change_partitions, stored_partitions).fill_null(False).combine_chunks()
         if not is_moved.true_count:
             return is_moved
 
         moved_indexes = change_indexes.filter(is_moved)
-        changes = self.order_columns.take(moved_indexes)
+        changes = self.changed.order_columns.take(moved_indexes)
         rivals = self.changes.order_columns(stored.filter(is_moved), are_stored=True)
         # Each change and its stored row get the index of that change as their key.
         indexes = row_numbers(len(changes))
-        record_keys = self.record_keys.take(moved_indexes)
+        record_keys = self.changed.record_keys.take(moved_indexes)
         applied = self.changes.sequence(
             pa.concat_tables([changes, rivals]),
             pa.chunked_array([indexes, indexes]),

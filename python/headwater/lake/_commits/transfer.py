@@ -46,7 +46,7 @@ COMMIT_RECORDS = 2_000_000
 _OVERWRITE_HINT = "to delete the old rows instead, export this topic with `overwrite=True`"
 
 
-class _Version(NamedTuple):
+class _TableVersion(NamedTuple):
     """One load of the table and its topic."""
 
     # The state from which the next commit continues.
@@ -237,7 +237,7 @@ class Transfer:
             self._planner = self._planner.after_load(version.loaded)
         return version.state
 
-    def _attempt(self, table: Table, version: _Version, step: Write | Retype) -> Planner:
+    def _attempt(self, table: Table, version: _TableVersion, step: Write | Retype) -> Planner:
         """Tries to commit a step. Returns the planner with what it has learned from that."""
         # This ends the round if the export was stopped.
         sleep(0)
@@ -273,7 +273,7 @@ class Transfer:
             user_warnings.warn(shortfall)
         return bounds
 
-    def _load(self, table: Table, bounds: RunBounds, *, checks_compaction: bool = False) -> _Version:
+    def _load(self, table: Table, bounds: RunBounds, *, checks_compaction: bool = False) -> _TableVersion:
         """Loads the newest version of the table, and finds the ends of its topic."""
         initial, run_ends, _ = bounds
         table.refresh()
@@ -296,9 +296,9 @@ class Transfer:
             is_new_and_local=stored is None and table.scratch is not None,
             cuts_by_time=state.has_keys,
         )
-        return _Version(state, table.gap, loaded)
+        return _TableVersion(state, table.gap, loaded)
 
-    def _show_position(self, version: _Version) -> None:
+    def _show_position(self, version: _TableVersion) -> None:
         lag = total_lag(version.state.offsets, version.loaded.ends)
         self._writer.note_position(end_offsets(self._plans, version.state), lag)
 

@@ -1,7 +1,8 @@
 """Maps the levels of `partition_by` to the partition fields of an Iceberg or Delta table, which its owner may choose.
 
-For example, a level for the day of `time` matches a field on the export's own column `time_day`, on `day(time)`, or on
-`hour(time)`: each keeps the rows of different days in different files.
+level                   matching fields: each keeps the rows of different folders in different files
+a column's value        that column
+a period of `time`      the export's own column, such as `time_day`, or `time` by the same or a shorter unit
 """
 
 from __future__ import annotations
@@ -35,9 +36,9 @@ class TablePartitioning:
     columns: pa.Schema
     fields: Sequence[PartitionField] = ()
 
-    def fitted(self, state: State, level: Level) -> Level | None:
+    def matching_level(self, state: State, level: Level) -> Level | None:
         """Returns a level that matches a field, if any. Days can also fill the table's only unused column of dates."""
-        if self.field_of(state, level) is not None:
+        if self.field_index(state, level) is not None:
             return level
         taken = state.all_columns.names
         free = [field.source[0] for field in self.fields if self._is_by_date(field)]
@@ -49,7 +50,7 @@ class TablePartitioning:
             return False
         return field.kind in ("identity", "day") and self.columns.field(field.source[0]).type == pa.date32()
 
-    def field_of(self, state: State, level: Level) -> int | None:
+    def field_index(self, state: State, level: Level) -> int | None:
         """Returns the index of the first field that gives each value of a level separate files."""
         source = (state.column_of(level.source),)
         for index, field in enumerate(self.fields):
@@ -66,7 +67,7 @@ class TablePartitioning:
 
     def place_finder(self, state: State) -> Callable[[tuple[Any, ...]], Place]:
         """Returns the function that gives the place of a file from its values of the fields."""
-        matches = [(level, self.field_of(state, level)) for level in state.partitioning.levels]
+        matches = [(level, self.field_index(state, level)) for level in state.partitioning.levels]
 
         def place(partition: tuple[Any, ...]) -> Place:
             folder = (

@@ -37,7 +37,8 @@ class SharedSchema(TableSchema):
     name: str
     columns: pa.Schema
     partitioning: TablePartitioning
-    # The state whose columns the export has added to the table. Unlike `state`, it can precede the first commit.
+    # The state whose columns the export has added to the table: None if it has not touched the table, the planned one
+    # if it has only created the table (`state` is still None), and `state` after the first commit.
     applied_state: State | None
 
     @classmethod
@@ -53,13 +54,9 @@ class SharedSchema(TableSchema):
         """Takes what the metadata of a table has. In a catalog, it can have a state before the first commit."""
         table_columns = pa.schema(columns)
         committed = _after_foreign_changes(state, table_columns) if state and has_commit else None
-        return cls(
-            committed,
-            name=name,
-            columns=table_columns,
-            partitioning=TablePartitioning(table_columns, partition_fields),
-            applied_state=committed or state,
-        )
+        partitioning = TablePartitioning(table_columns, partition_fields)
+        applied = committed or state
+        return cls(state=committed, name=name, columns=table_columns, partitioning=partitioning, applied_state=applied)
 
     def has_other_type(self, column: str) -> bool:
         if self.state is None or column not in self.state.columns.names:
@@ -90,14 +87,13 @@ class SharedSchema(TableSchema):
             )
         levels = []
         for level in state.partitioning.levels:
-            fitted = self.partitioning.fitted(state, level)
-            if fitted is None:
+            if (matching := self.partitioning.matching_level(state, level)) is None:
                 raise MisuseError(
                     f"the table `{self.name}` is not partitioned by `{level}`",
                     hint="leave out `partition_by` to use the partitioning that the table has",
                     arguments={"partition_by": None},
                 )
-            levels.append(fitted)
+            levels.append(matching)
         return replace(state, partitioning=replace(state.partitioning, levels=tuple(levels)))
 
     def declared_types(self, state: State) -> dict[str, str]:
@@ -109,10 +105,10 @@ class SharedSchema(TableSchema):
 
     def has_periods(self, state: State) -> bool:
         level = state.partitioning.time_level
-        return level is not None and self.partitioning.field_of(state, level) is not None
+        return level is not None and self.partitioning.field_index(state, level) is not None
 
     def change_for(self, state: State) -> SchemaChange:
-        """Returns what a commit of `state` does to the columns of the table."""
+        """Returns what a commit of `state` does to the columns. Raises a `MisuseError` if the table cannot take it."""
         columns = table_schema(state)
         is_partitioning_chosen = bool(self.state or self.partitioning.fields)
         if is_partitioning_chosen:

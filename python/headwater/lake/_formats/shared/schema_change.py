@@ -38,14 +38,7 @@ from headwater.lake._formats.shared.nested_types import (
 JsonType = Any
 
 # The keys of lists and maps in the JSON of Iceberg and of Delta.
-_JSON_CHILDREN = {
-    "element": "element",
-    "elementType": "element",
-    "key": "key",
-    "keyType": "key",
-    "value": "value",
-    "valueType": "value",
-}
+_JSON_CHILDREN = {"element", "elementType", "key", "keyType", "value", "valueType"}
 
 
 @dataclass(frozen=True)
@@ -66,8 +59,8 @@ class SchemaChange:
         if not (isinstance(stored, dict) and isinstance(wanted, dict) and stored["type"] == wanted["type"]):
             return wanted
         if stored["type"] != "struct":
-            keys = stored.keys() & _JSON_CHILDREN
-            return stored | {key: self.merged(stored[key], wanted[key], (*path, _JSON_CHILDREN[key])) for key in keys}
+            paths = {key: (*path, key.removesuffix("Type")) for key in stored.keys() & _JSON_CHILDREN}
+            return stored | {key: self.merged(stored[key], wanted[key], paths[key]) for key in paths}
         fields = {each["name"]: each for each in stored["fields"] if (*path, each["name"]) not in self.dropped}
         for new in wanted["fields"]:
             old = fields.get(new["name"], new)

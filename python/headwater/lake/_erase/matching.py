@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from enum import Enum
 from typing import NamedTuple
 
 import pyarrow as pa
@@ -11,7 +12,7 @@ import pyarrow as pa
 from headwater._headwater import FieldFilter, TableRows
 from headwater._sources.names import KEY_ERRORS, OPTIONAL_COLUMNS, VALUE_ERRORS
 from headwater.errors import MisuseError
-from headwater.lake._commits.raw_search import Match, as_object, has_field, has_value
+from headwater.lake._erase.raw_search import Match, as_object, has_field, has_value
 from headwater.lake._state.rules import ADDRESS, digest, field_paths, filtered_field
 from headwater.lake._state.state import State
 
@@ -79,32 +80,35 @@ class _InColumns(NamedTuple):
         return list(map(Match.of, self.filter.matches(batch.keys, batch.objects)))
 
 
+class _Content(Enum):
+    """What a column of raw bytes has, and so when `raw_search.py` looks further than the filter."""
+
+    DECODED = "records whose fields are known: never"
+    UNDECODED = "any bytes: unless they are a JSON object"
+    BAD = "bad rows: always, because an object may be an envelope"
+
+
 class _InRaw(NamedTuple):
     """Looks for a value in a column of raw bytes."""
 
     column: str
     condition: _Condition
-    # Whether these are the bytes of bad rows, and whether they can be something else than a JSON object.
-    is_bad: bool
-    may_be_text: bool
+    content: _Content
 
     def evaluate(self, batch: _Batch) -> list[Match]:
         condition = self.condition
         raws = _as_bytes(batch.rows, self.column)
         found = FieldFilter(str(condition)).matches(raws, raws)
-        if not (self.may_be_text and condition.field and (condition.operator in _EQUAL or condition.is_null_test)):
+        is_searchable = condition.field and (condition.operator in _EQUAL or condition.is_null_test)
+        if self.content is _Content.DECODED or not is_searchable:
             return list(map(Match.of, found))
         pairs = zip(found, raws, strict=True)
         return [self._search(raw) if raw and not is_found else Match.of(is_found) for is_found, raw in pairs]
 
     def _search(self, raw: bytes) -> Match:
-        condition = self.condition
-        if condition.is_null_test:
-            found = has_field(raw, condition.field)
-        else:
-            found = has_value(raw, condition.field, condition.operand)
-        # The filter was right about an object, unless it is a bad row's: that may be in an envelope.
-        return Match.NO if found and not self.is_bad and as_object(raw) is not None else found
+        field = self.condition.field
+        found = has_field(raw, field) if self.condition.is_null_test else has_value(raw, field, self.condition.operand)
+        return Match.NO if found and self.content is _Content.UNDECODED and as_object(raw) is not None else found
 
 
 class _Test(NamedTuple):
@@ -116,7 +120,7 @@ class _Test(NamedTuple):
     columns: set[str]
 
     def evaluate(self, batch: _Batch) -> list[Match]:
-        found = _any_of([each.evaluate(batch) for each in self.searches], len(batch.rows))
+        found = _for_each_row(max, [[Match.NO] * len(batch.rows), *(each.evaluate(batch) for each in self.searches)])
         return [each.negated() for each in found] if self.is_negated else found
 
 
@@ -124,7 +128,12 @@ class Matcher:
     """Applies a filter to the rows of a table. `columns` names the columns that it reads.
 
     A condition is searched for in both the typed columns and the raw bytes of a row. Either may lack the field, for
-    example because of an envelope. So `=` holds if either has the value, and `!=` only if neither has it.
+    example because of an envelope.
+
+        the value is found     `=`      `!=`
+        in either              erase    keep
+        in neither             keep     erase
+        perhaps in the bytes   stop     stop     unless another condition keeps the row
     """
 
     def __init__(self, text: str, state: State) -> None:
@@ -153,9 +162,9 @@ class Matcher:
             columns = {each.field[0] for each in (wanted, *other_cases)}
         else:
             self._check_raw(condition)
+        of_values = _Content.DECODED if self._state.reading.has_fields else _Content.UNDECODED
         for name in self._raw_columns(wanted):
-            is_bad = name != self._state.record.value
-            searches.append(_InRaw(name, wanted, is_bad, may_be_text=is_bad or not self._state.reading.has_fields))
+            searches.append(_InRaw(name, wanted, of_values if name == self._state.record.value else _Content.BAD))
         return _Test(searches, condition.holds_if_missing, columns)
 
     def _check_raw(self, condition: _Condition) -> None:
@@ -207,7 +216,7 @@ class Matcher:
             structs = pa.record_batch([arrow.select(self._fields).to_struct_array()], ["row"])
             objects = TableRows(structs).json_texts("row")
         batch = _Batch(arrow, _as_bytes(arrow, self._key), objects)
-        found = _all_of([test.evaluate(batch) for test in self._tests], len(arrow))
+        found = _for_each_row(min, [[Match.YES] * len(arrow), *(test.evaluate(batch) for test in self._tests)])
         if Match.UNCLEAR in found:
             raise self._unclear_error(arrow, found.index(Match.UNCLEAR))
         return TableRows(arrow.filter(pa.array([each == Match.NO for each in found], pa.bool_())))
@@ -232,12 +241,8 @@ class Matcher:
         return [] if is_of_record and self._is_column(condition) else self._raw
 
 
-def _any_of(results: Iterable[list[Match]], row_count: int) -> list[Match]:
-    return list(map(max, zip([Match.NO] * row_count, *results, strict=True)))
-
-
-def _all_of(results: Iterable[list[Match]], row_count: int) -> list[Match]:
-    return list(map(min, zip([Match.YES] * row_count, *results, strict=True)))
+def _for_each_row(combine: Callable[[Iterable[Match]], Match], results: list[list[Match]]) -> list[Match]:
+    return list(map(combine, zip(*results, strict=True)))
 
 
 def _as_bytes(batch: pa.RecordBatch, column: str | None) -> Sequence[bytes | None]:

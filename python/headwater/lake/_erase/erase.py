@@ -34,7 +34,7 @@ from headwater.lake._tables.stored_rows import Readers
 from headwater.lake._tables.table import Table, change_newest, until_no_conflict
 
 if TYPE_CHECKING:
-    from headwater.lake._commits.matching import Matcher
+    from headwater.lake._erase.matching import Matcher
 
 
 @dataclass(frozen=True)
@@ -148,7 +148,7 @@ class _Eraser:
 
     @property
     def _matcher(self) -> Matcher:
-        from headwater.lake._commits.matching import Matcher
+        from headwater.lake._erase.matching import Matcher
 
         return Matcher(self._filter, self._state)
 
@@ -180,7 +180,7 @@ class _Eraser:
 
     def check_address_is_gone(self) -> None:
         """Raises a `MisuseError` if the metadata of the table still has the email address of the filter."""
-        from headwater.lake._commits.matching import address_of
+        from headwater.lake._erase.matching import address_of
 
         address = address_of(self._filter)
         if address is None:
