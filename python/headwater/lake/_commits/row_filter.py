@@ -7,7 +7,7 @@ from itertools import starmap
 
 from headwater._headwater import ExportPlan, TableRows
 from headwater._runtime.dead_letters import BadRecord
-from headwater.lake._records.bad_records import naming_choices
+from headwater.lake._records.bad_records import with_export_hints
 from headwater.lake._records.plans import fetching
 from headwater.lake._state.dead_letters import Span, covering
 from headwater.lake._state.state import State
@@ -26,7 +26,7 @@ class RowFilter:
 
     def good_rows(self, batches: Iterator[TableRows]) -> Iterator[TableRows]:
         while True:
-            with fetching(self._records), naming_choices(self._records, self._state):
+            with fetching(self._records), with_export_hints(self._records, self._state):
                 rows = next(batches, None)
             if rows is None:
                 return

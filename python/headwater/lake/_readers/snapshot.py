@@ -19,7 +19,7 @@ from headwater.lake._readers.selection import Selection
 from headwater.lake._readers.stored_files import StoredFiles
 from headwater.lake._rules.masking import masked
 from headwater.lake._state.rules import covers
-from headwater.lake._state.state import State, only
+from headwater.lake._state.state import State, select_columns
 from headwater.lake._tables.files import DataFile
 
 
@@ -146,4 +146,4 @@ class Snapshot(NamedTuple):
 def needed_fields(columns: TableColumns, names: Sequence[str]) -> TableColumns:
     if missing := set(names) - set(columns.names):
         raise MisuseError(f"the table was exported without the column `{min(missing)}`, which this selection needs")
-    return only(columns, names)
+    return select_columns(columns, names)

@@ -24,7 +24,7 @@ from headwater._sources.pushdown import overlap
 from headwater.lake._errors import FileChangedError
 from headwater.lake._formats.detection import open_existing
 from headwater.lake._state.partitioning import Folder
-from headwater.lake._state.state import Flaw, State, only
+from headwater.lake._state.state import Flaw, State, select_columns
 from headwater.lake._stores.store import StorageOptions
 from headwater.lake._tables.files import DataFile
 from headwater.lake._tables.stored_rows import read
@@ -147,7 +147,7 @@ class StoredFiles(NamedTuple):
         if Flaw.DELETED_ROWS in state.flaws or not {partition, column} <= {*state.columns.names}:
             return None
         lowest: dict[int, int] = {}
-        batches = self.read(only(state.fields, (partition, column)), state)
+        batches = self.read(select_columns(state.fields, (partition, column)), state)
         while any(at not in lowest or lowest[at] > limit for at, limit in low_enough.items()):
             try:
                 rows = next(batches, None)

@@ -28,7 +28,7 @@ from headwater.lake._readers.local_files import has_other_values
 from headwater.lake._readers.selection import Ranges
 from headwater.lake._readers.snapshot import Snapshot
 from headwater.lake._readers.stored_files import StoredFiles
-from headwater.lake._state.state import Flaw, only
+from headwater.lake._state.state import Flaw, select_columns
 
 
 class TailReader:
@@ -119,7 +119,7 @@ class TailReader:
             and (state.reading.rules, state.reading.filter) == (expected.reading.rules, expected.reading.filter)
             and state.schema.lost_columns == expected.schema.lost_columns
             and {*bound_columns} <= {*state.fields.names} & {*expected.fields.names}
-            and not has_other_values(only(expected.fields, self._names), state, expected)
+            and not has_other_values(select_columns(expected.fields, self._names), state, expected)
         )
 
     def _advance(self, offsets: Mapping[int, int]) -> None:

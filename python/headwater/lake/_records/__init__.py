@@ -7,5 +7,5 @@
 
 `plans.py` creates all requests to the engine, and `type_changes.py` compares two schemas. The other modules explain a
 result to the user: `bad_records.py` and `encoded_types.py` with errors, `column_warnings.py` with warnings.
-`schema_hints.py` and `engine_text.py` supply parts of their messages.
+`hints.py` and `engine_text.py` supply parts of their messages.
 """

@@ -1,4 +1,4 @@
-"""Decides what happens to a bad record, and tells the user the choices.
+"""Decides what happens to a bad record. `hints.py` words the choices that its errors offer.
 
 A record is bad if it cannot be decoded, or if it is a *misfit*: it has a value that fits no type of its column. By
 default, a table stores an undecodable record as a row of nulls with its raw bytes, and stops at a misfit.
@@ -15,21 +15,12 @@ from headwater.errors import CorruptRecordError, MisuseError
 from headwater.lake._messages import warn
 from headwater.lake._records.columns import ERROR_COLUMNS
 from headwater.lake._records.engine_text import advice_for_exports, is_misfit, without_values
+from headwater.lake._records.hints import KEY_TYPE_HINT, RETYPE_HINT, bad_record_hint, data_keys_hint, filter_hint
 from headwater.lake._records.plans import fetching
-from headwater.lake._records.schema_hints import KEY_TYPE_HINT, type_change_hint
 from headwater.lake._state.reading import Reading, Unchosen
 from headwater.lake._state.state import State
 
 _ARGUMENTS = {"bad_rows": "column", **dict.fromkeys(["dead_letters", "value_schema", "key_schema", "columns"])}
-_RETYPE_HINT = (
-    "if a value only needs another type, an export with `retype=True` and that type in `value_schema` repairs its row; "
-    "a record that cannot be decoded, such as a JSON array in a table of objects, stays bad"
-)
-# For objects whose top-level keys are data, such as ids.
-_DATA_KEYS_HINT = (
-    "; fields beyond the limit of 4,096 get no column, so name the real fields in `value_schema`, and add `__value` to "
-    "`columns` for the others"
-)
 
 
 class Destination(Enum):
@@ -61,7 +52,8 @@ def bad_rows_option(destination: Destination, reading: Reading, given: Reading) 
 def check_fits(records: ExportPlan, state: State) -> None:
     """Raises a `CorruptRecordError` at the first misfit, unless the user has accepted misfits."""
     if problem := first_misfit(records, state):
-        raise _error(problem, records, state, names_misfit=True)
+        hint = bad_record_hint(problem, records.inference, state, suggests_type=True)
+        raise CorruptRecordError(_without_private_values(problem, state), hint=hint, arguments=_ARGUMENTS)
 
 
 def first_misfit(records: ExportPlan, state: State) -> str | None:
@@ -86,64 +78,42 @@ def _may_have_misfits(records: ExportPlan, state: State) -> bool:
 
 
 @contextmanager
-def naming_choices(records: ExportPlan, state: State) -> Iterator[None]:
+def with_export_hints(records: ExportPlan, state: State) -> Iterator[None]:
     """Adds the choices of an export to the error with which the decoder stops at a bad record."""
     try:
-        with naming_filter_choices(state, Destination.TABLE):
+        with with_filter_hints(state, Destination.TABLE):
             yield
     except CorruptRecordError as error:
         # No option helps with a damaged batch. Errors of the current state and of the filter already have their hints.
         if not error.arguments or {"current_state", "filter"} & {*error.arguments}:
             raise
-        own = _error(error.message, records, state, names_misfit=is_misfit(error.message))
-        advice = advice_for_exports(error)
-        hint = f"{advice}; otherwise, {own.hint}" if advice else own.hint
-        raise CorruptRecordError(own.message, error.code, hint=hint, arguments=error.arguments | _ARGUMENTS) from None
+        suggests_type = is_misfit(error.message) and _may_have_misfits(records, state)
+        hint = bad_record_hint(error.message, records.inference, state, suggests_type=suggests_type)
+        if advice := advice_for_exports(error):
+            hint = f"{advice}; otherwise, {hint}"
+        problem = _without_private_values(error.message, state)
+        raise CorruptRecordError(problem, error.code, hint=hint, arguments=error.arguments | _ARGUMENTS) from None
 
 
 @contextmanager
-def naming_filter_choices(state: State, destination: Destination) -> Iterator[None]:
+def with_filter_hints(state: State, destination: Destination) -> Iterator[None]:
     """Adds the choices of an export or a query to the error about a value that its filter cannot read."""
     try:
         yield
     except CorruptRecordError as error:
         if "filter" not in error.arguments:
             raise
-        choices = []
-        if destination is Destination.QUERY:
-            choices.append('`bad_rows="column"` returns a row for the record, although it may not match')
-        else:
-            if state.reading.has_fields:
-                choices.append("`dead_letters` sends such records to a topic")
-            if not state.reading.leaves_out_fields:
-                choices.append('`bad_rows="column"` stores the record, although it may not match')
-        hint = "; ".join([*choices, f"for a new table: {error.hint}"])
+        hint = filter_hint(error.hint, state, is_query=destination is Destination.QUERY)
         raise CorruptRecordError(error.message, error.code, hint=hint, arguments=error.arguments | _ARGUMENTS) from None
 
 
-def _error(problem: str, records: ExportPlan, state: State, *, names_misfit: bool) -> CorruptRecordError:
-    """Returns the error for a bad record. Its hint offers dead letters, a row of nulls, and a type for a misfit."""
-    choices = ["`dead_letters` sends such records to a topic"]
-    if names_misfit and _may_have_misfits(records, state):
-        choices.insert(0, type_change_hint(problem, records.inference.misfits if records.inference else [], state))
-    keep = '`bad_rows="column"` stores null, and keeps the record in `__value_raw`'
-    if state.reading.leaves_out_fields:
-        # The quoted value may be an object with fields that the table leaves out.
-        problem = without_values(problem)
-        keep = (
-            '`bad_rows="column"` needs `__value_raw` or `__key_raw` in `columns`, which store the fields that you have '
-            "left out"
-        )
-    hint = "; ".join(choices if state.reading.rules else [*choices, keep])
-    if records.inference and records.inference.has_data_keys:
-        hint += _DATA_KEYS_HINT
-    return CorruptRecordError(problem, hint=hint, arguments=_ARGUMENTS)
+def _without_private_values(problem: str, state: State) -> str:
+    # The quoted value may be an object with fields that the table leaves out.
+    return without_values(problem) if state.reading.leaves_out_fields else problem
 
 
-def warn_about_bad_rows(problem: str, inference: Inference | None, hint: str = _RETYPE_HINT) -> None:
-    if inference and inference.has_data_keys:
-        hint += _DATA_KEYS_HINT
-    warn(problem, hint=hint, arguments={"value_schema": None, "columns": None})
+def warn_about_bad_rows(problem: str, inference: Inference | None, hint: str = RETYPE_HINT) -> None:
+    warn(problem, hint=hint + data_keys_hint(inference), arguments={"value_schema": None, "columns": None})
 
 
 def warn_about_misfits(state: State, records: ExportPlan, rows: int) -> None:
@@ -159,7 +129,7 @@ def warn_about_misfits(state: State, records: ExportPlan, rows: int) -> None:
             "not fit are null, and `__value_raw` or `__key_raw` has each record"
         )
         has_bad_keys = state.has_keys and any(name.partition(".")[0] == state.record.key for name in fields)
-        warn_about_bad_rows(problem, records.inference, KEY_TYPE_HINT if has_bad_keys else _RETYPE_HINT)
+        warn_about_bad_rows(problem, records.inference, KEY_TYPE_HINT if has_bad_keys else RETYPE_HINT)
     elif has_chosen_types and state.reading.bad_rows is None:
         # Inference does not look at the fields with chosen types, so it has not counted their bad values.
         warn(

@@ -3,7 +3,6 @@
     state ─► `columns_to_read` ─► the engine infers ─► `RecordTypes` ─► `evolve_schema` ─► the next state, or an error
 
 The engine only widens a stored column to a type that keeps its values; see `types/widening.rs` in `headwater-arrow`.
-`with_type_limits` adds two limits that depend on the new types. If one applies, the caller infers the records again.
 """
 
 from __future__ import annotations
@@ -35,9 +34,9 @@ class RecordTypes:
     unused: Sequence[str]
     has_decoded_keys: bool
     # Whether the table gets rows. The offsets of an aborted transaction bring none.
-    has_rows: bool = False
+    has_rows: bool
     # The type of the first values, if `inference` does not have it.
-    record_type: str | None = None
+    record_type: str | None
 
 
 def columns_to_read(state: State) -> list[str]:
@@ -130,19 +129,12 @@ def adopt_fields(state: State, table: TableSchema, found: RecordTypes, fields: T
     return table.adapted(state.with_fields(fields))
 
 
-def with_type_limits(
-    state: State, after: State, table: TableSchema, found: RecordTypes, inexact: Sequence[str]
-) -> State:
-    """Returns `state` with the column types that inference must not choose freely. `after` has its first choice.
-
-    A JSON field gets the type of a column that another program has added for it. The `inexact` columns keep their
-    types, because the new ones would round a stored number.
-    """
-    declared = state.schema.declared_types
-    if not (after.schema.is_from_records or after.reading.value_schema is not None):
-        new = {*found.value_fields} - {*declared}
-        declared = declared | {name: type for name, type in table.declared_types(after).items() if name in new}
-    return state.with_schema(declared_types=declared, fixed_columns=(*state.schema.fixed_columns, *inexact))
+def types_of_added_columns(state: State, after: State, table: TableSchema, found: RecordTypes) -> dict[str, str]:
+    """Returns the types of the columns that another program has added for new JSON fields."""
+    if after.schema.is_from_records or after.reading.value_schema is not None:
+        return {}
+    new = {*found.value_fields} - {*state.schema.declared_types}
+    return {name: type for name, type in table.declared_types(after).items() if name in new}
 
 
 def _inference_after(state: State, found: RecordTypes) -> Inference | None:

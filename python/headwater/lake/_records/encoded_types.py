@@ -12,9 +12,9 @@ from typing import Any
 from headwater._display import notebook
 from headwater._headwater import Inference
 from headwater.errors import MisuseError
+from headwater.lake._records.hints import KEY_TYPE_HINT, schema_field
 from headwater.lake._records.inference import next_records
 from headwater.lake._records.plans import Plans
-from headwater.lake._records.schema_hints import KEY_TYPE_HINT, schema_field
 from headwater.lake._state.state import State
 
 # A type in the JSON of an `Inference`; see "Inferred types" in `export-format.md`.

@@ -10,11 +10,11 @@ from headwater._headwater import ExportPlan, Loss
 from headwater._runtime.checkpoints import accept, warn_of_loss
 from headwater._runtime.waits import waiting
 from headwater.errors import MisuseError, OffsetError
-from headwater.lake._records.bad_records import Destination, bad_rows_option, naming_filter_choices
+from headwater.lake._records.bad_records import Destination, bad_rows_option, with_filter_hints
 from headwater.lake._records.column_warnings import warn_about_mixed_meanings
-from headwater.lake._records.columns import ERROR_COLUMNS, RecordTypes, evolve_schema, with_type_limits
+from headwater.lake._records.columns import ERROR_COLUMNS, RecordTypes, evolve_schema, types_of_added_columns
 from headwater.lake._records.encoded_types import check_encoded_types
-from headwater.lake._records.inference import next_records, types_of, with_new_rows, with_ordering_columns
+from headwater.lake._records.inference import next_records, types_of, with_ordering_columns
 from headwater.lake._records.losses import on_data_loss, skip_losses
 from headwater.lake._records.plans import Needs, Plans, ends_of, fetching, start_offsets_of
 from headwater.lake._records.recognition import with_known_formats
@@ -83,39 +83,35 @@ class Feed:
     def read_next(self, table: Table, state: State, ends: dict[int, int]) -> NextRecords:
         """Returns the records from the offsets of `state` up to `ends`, with the columns that they need."""
         planned, found = self._plan_commit(table, state, ends)
+        # Two limits depend on the inferred types. If one applies, the records are inferred again under it.
         # A wider type may round stored numbers, such as a large integer in a `double`. Only the files can tell.
         wider = with_wider_numbers(state.fields, planned.state.fields) if found.inference else []
         inexact = inexact_fields(table, state, planned.state, wider)
-        limited = with_type_limits(state, planned.state, table.schema, found, inexact)
-        if limited != state:
+        added = types_of_added_columns(state, planned.state, table.schema, found)
+        if inexact or added:
+            fixed = (*state.schema.fixed_columns, *inexact)
+            limited = state.with_schema(declared_types=state.schema.declared_types | added, fixed_columns=fixed)
             planned, found = self._plan_commit(table, limited, ends)
         warn_about_mixed_meanings(state, planned.state, found)
         return planned
 
     def _plan_commit(self, table: Table, state: State, ends: dict[int, int]) -> tuple[NextRecords, RecordTypes]:
+        """Pins the next records, infers their types, and evolves the schema."""
         records = self.pin_next_records(state, ends)
         position = _position_after(records, state)
-        records, found = self._infer(records, state, ends)
-        after = replace(evolve_schema(state, table.schema, found), position=position)
-        return NextRecords(records, after), found
-
-    def _infer(self, records: ExportPlan, state: State, ends: dict[int, int]) -> tuple[ExportPlan, RecordTypes]:
-        """Returns the records with all columns that the table needs, and their types."""
         has_dead_letters = self.bad_records is Destination.DEAD_LETTERS
-        advances = state.offsets | ends_of(records) != state.offsets
         inferring = waiting("the inference of the columns, which reads all new records", after=6 * SLOW_SECONDS)
-        with inferring, naming_filter_choices(state, self.bad_records):
+        with inferring, with_filter_hints(state, self.bad_records):
             records = with_ordering_columns(records, state)
             if not has_dead_letters:
                 # Decode while inferring. Dead letters could not use these rows, because they need the raw records.
                 records.prepare()
-            found = types_of(records, state)
-            if advances:
-                found = with_new_rows(found, records)
+            found = types_of(records, state, advances=position.offsets != state.offsets)
             check_encoded_types(self.plans, state, ends, found.inference)
         if has_dead_letters:
             found = replace(found, columns=found.columns.without(list(ERROR_COLUMNS)))
-        return records, found
+        after = replace(evolve_schema(state, table.schema, found), position=position)
+        return NextRecords(records, after), found
 
     def pin_next_records(self, state: State, ends: dict[int, int]) -> ExportPlan:
         """Returns the records from the offsets of `state` up to `ends`, and reports those deleted since `resume`."""

@@ -41,22 +41,16 @@ def with_ordering_columns(records: ExportPlan, state: State) -> ExportPlan:
     return records
 
 
-def types_of(records: ExportPlan, state: State) -> RecordTypes:
-    """Infers the types of the records, which may read all of them."""
+def types_of(records: ExportPlan, state: State, *, advances: bool = False) -> RecordTypes:
+    """Infers the types of the records, which may read all of them. Only a table that `advances` can get rows."""
     inference = records.inference
+    columns = TableColumns(records)
     return RecordTypes(
-        columns=TableColumns(records),
+        columns=columns,
         inference=inference,
         value_fields=records.value_schema.names if inference and records.value_schema else (),
         unused=records.unused_columns if adapts_to_records(state) else (),
         has_decoded_keys=records.formats.key_format != "bytes",
-    )
-
-
-def with_new_rows(found: RecordTypes, records: ExportPlan) -> RecordTypes:
-    """Adds what only matters if the table advances: whether it gets rows, and their record type."""
-    return replace(
-        found,
-        has_rows=not (found.inference and found.inference.records == 0),
-        record_type=None if "__type" in found.columns.names else records.first_record_type(),
+        has_rows=advances and not (inference and inference.records == 0),
+        record_type=records.first_record_type() if advances and "__type" not in columns.names else None,
     )

@@ -30,7 +30,7 @@ _T = TypeVar("_T")
 FORMAT_VERSION = 5
 
 
-def only(columns: TableColumns, names: Collection[str]) -> TableColumns:
+def select_columns(columns: TableColumns, names: Collection[str]) -> TableColumns:
     return columns.without(list({*columns.names} - {*names}))
 
 

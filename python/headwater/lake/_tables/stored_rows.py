@@ -16,7 +16,7 @@ from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import ConflictError, MissingFileError
 from headwater.lake._messages import listed
-from headwater.lake._state.state import State, only
+from headwater.lake._state.state import State, select_columns
 from headwater.lake._tables.files import DataFile
 from headwater.lake._tables.table import Table
 
@@ -46,7 +46,7 @@ def read(
     is_outdated = migration.affects(after.fields)
     stored = before.columns if is_outdated else columns
     known = table.constants(file, before)
-    constant_columns = only(known.columns, stored.names)
+    constant_columns = select_columns(known.columns, stored.names)
     constants = [known.values[name] for name in constant_columns.names]
     field_count = max(len(columns.types()), len(stored.types()), 1)
     rows_max = min(READ_ROWS_MAX, 1 + NULL_BYTES_MAX // (16 * field_count))
@@ -94,7 +94,7 @@ class Readers(ExitStack):
 
     def fields(self, file: DataFile, state: State, names: Collection[str] | None = None) -> Iterator[TableRows]:
         """Yields the rows with the names and types of `state.fields`, or with some of these."""
-        fields = state.fields if names is None else only(state.fields, names)
+        fields = state.fields if names is None else select_columns(state.fields, names)
         return (rows.renamed(fields) for rows in self.columns(file, state.schema.columns_of(fields), state))
 
 
@@ -113,7 +113,7 @@ def inexact_fields(table: Table, before: State, after: State, names: Iterable[st
                 # The caller deals with a missing file when it reads the rows.
                 with suppress(FileNotFoundError):
                     # Reading converts each value, and fails if that changes it.
-                    for _ in read(table, file, only(after.columns, [after.column_of(name)]), before, after):
+                    for _ in read(table, file, select_columns(after.columns, [after.column_of(name)]), before, after):
                         pass
         except MisuseError:
             inexact.append(name)

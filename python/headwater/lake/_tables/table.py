@@ -23,7 +23,7 @@ from headwater.errors import MisuseError, OffsetError, StorageError
 from headwater.lake._errors import ConflictError
 from headwater.lake._state.failure import Failure
 from headwater.lake._state.partitioning import FolderValue
-from headwater.lake._state.state import State, only
+from headwater.lake._state.state import State, select_columns
 from headwater.lake._tables.files import DataFile, NewFile, Place, Storage
 
 _Result = TypeVar("_Result")
@@ -197,7 +197,7 @@ class Table(ABC):
         """Returns the values that the table stores outside a file of `state`."""
         pairs = zip(state.folder_columns, file.folder, strict=True)
         values = {name: value for name, value in pairs if value is not None}
-        return Constants(only(state.all_columns, values) if values else TableColumns(), values)
+        return Constants(select_columns(state.all_columns, values) if values else TableColumns(), values)
 
     def why_not_replaceable(self, file: DataFile) -> str | None:
         """Returns why a file cannot be replaced without changing what other programs have written."""
