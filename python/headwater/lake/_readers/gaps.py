@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from enum import Enum, auto
+from enum import Enum
 from typing import NamedTuple
 
 from headwater._sources.pushdown import overlap
@@ -14,17 +14,17 @@ from headwater.lake._state.state import Flaw
 
 class Cause(Enum):
     # The table lists files that someone has deleted.
-    MISSING_FILES = auto()
+    MISSING_FILES = "missing files"
     # Rows have expired, were erased, or were in missing files that the table no longer lists.
-    DELETED_ROWS = auto()
-    FILTER = auto()
-    DEAD_LETTERS = auto()
+    DELETED_ROWS = "deleted rows"
+    FILTER = "filter"
+    DEAD_LETTERS = "dead letters"
     # The export has a start time, an end time or a list of partitions.
-    PARTIAL_EXPORT = auto()
+    PARTIAL_EXPORT = "partial export"
     # The topic deleted records before they were exported.
-    SKIPPED_RECORDS = auto()
+    SKIPPED_RECORDS = "skipped records"
     # Formats 3 and 4 do not tell skipped records from those before the export's start time.
-    POSSIBLY_SKIPPED_RECORDS = auto()
+    POSSIBLY_SKIPPED_RECORDS = "possibly skipped records"
 
 
 class Gap(NamedTuple):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from enum import Enum, auto
+from enum import Enum
 
 from headwater._headwater import ExportPlan, Inference, TableColumns
 from headwater.errors import CorruptRecordError, MisuseError
@@ -26,9 +26,9 @@ _ARGUMENTS = {"bad_rows": "column", **dict.fromkeys(["dead_letters", "value_sche
 class Destination(Enum):
     """Where a bad record goes if it is not an error."""
 
-    QUERY = auto()
-    TABLE = auto()
-    DEAD_LETTERS = auto()
+    QUERY = "query"
+    TABLE = "table"
+    DEAD_LETTERS = "dead letters"
 
 
 def bad_rows_option(destination: Destination, reading: Reading, given: Reading) -> str | Unchosen | None:
