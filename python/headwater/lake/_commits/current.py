@@ -61,7 +61,8 @@ def read_upsert(plan: ExportPlan, batches: Iterable[TableRows], state: State, *,
     latest = changes.finish()
     complete, partial = _split_partial(changes, latest)
     keyed = latest.filter(latest[KEY].is_valid()) if latest[KEY].null_count else latest
-    keys, partitions = keyed[KEY].combine_chunks(), keyed[state.record.partition].combine_chunks()
+    keys = keyed[KEY].combine_chunks()
+    partitions = keyed[state.record.partition].combine_chunks()
     return Upsert(
         state=after,
         bad_rows=bad_rows,

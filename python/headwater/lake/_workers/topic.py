@@ -130,7 +130,8 @@ class TopicExport:
             return self._failure.retry_at
         if self.goals or self.began_at is None or not self.has_loaded:
             return now
-        ends, exported = self._ends, self._exported_ends
+        ends = self._ends
+        exported = self._exported_ends
         # Equal offsets do not include the id, which shows that the topic was recreated.
         if ends is not None and exported is not None and (ends, ends.topic_id) == (exported, exported.topic_id):
             return self.began_at + MAINTENANCE_SECONDS if self.transfer.settings.retention_seconds else None
