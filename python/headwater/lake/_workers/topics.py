@@ -41,8 +41,8 @@ class TopicExports(ABC):
         self.by_name: dict[str, TopicExport] = {}
 
     def _shared(self, given: Settings) -> Settings:
-        """Returns the settings with what all topics share already opened."""
-        return given
+        """Returns the settings with what all lookups and rounds share: connections, or one snapshot of a backup."""
+        return replace(given, cluster=pinned(given.cluster, given.read.storage_options))
 
     def _add(self, name: str, settings: Settings) -> TopicExport:
         transfer = Transfer(name, settings, self._dead_letters.send if self._dead_letters else None, self._on_commit)
@@ -129,8 +129,7 @@ class ManyTopics(TopicExports):
     def _shared(self, given: Settings) -> Settings:
         read = given.read
         lake, catalog = open_lake(given.to, given.write.format, read.catalog, read.storage_options)
-        cluster = pinned(given.cluster, read.storage_options)
-        return replace(given, cluster=cluster, to=lake, read=replace(read, catalog=catalog))
+        return replace(super()._shared(given), to=lake, read=replace(read, catalog=catalog))
 
     def note(self, found: dict[str, Found]) -> None:
         """Also adds new topics, and removes deleted ones once their round has ended. A recreated topic is both."""
