@@ -52,7 +52,8 @@ class SharedSchema(TableSchema):
         has_commit: bool = True,
     ) -> Self:
         """Takes what the metadata of a table has. In a catalog, it can have a state before the first commit."""
-        table_columns = pa.schema(columns)
+        # From a schema instead of a list, pyarrow 18 would drop the ids inside maps.
+        table_columns = pa.schema(list(columns))
         committed = _after_foreign_changes(state, table_columns) if state and has_commit else None
         partitioning = TablePartitioning(table_columns, partition_fields)
         applied = committed or state
