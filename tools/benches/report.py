@@ -68,6 +68,7 @@ PARTS = {
         "compare_python_clients.py --records 2000000", "100 B:|100 B, flush fsync, 16 |dicts", "consume|produce"
     ),
     "decoding": Part("decoding.py --confluent-records 100000"),
+    "files": Part("send_files.py", "^(336,776|100) rows"),
     "tables": Part("tables.py --rounds 3", "^flat JSON, 1 partition,|, 1 partition, GROUP BY"),
     "untidy": Part("tables.py --untidy --rounds 2", "^(varying order|labels of|mixed types|.*zstd).*GROUP BY"),
     "questions": Part("tables.py --questions"),
@@ -78,6 +79,7 @@ PARTS = {
         "spark.py --records 5000000 --value-bytes 100 --repeat 2 --servers headwater --sources headwater kafka"
     ),
     "mirror": Part("compare_mirror_maker.py"),
+    "copy": Part("copy_records.py"),
     "backup": Part("backup.py"),
 }
 SUMMARY = [
