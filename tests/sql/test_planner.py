@@ -459,6 +459,14 @@ def test_a_query_does_not_fail_for_lack_of_other_records(
     assert capsys.readouterr().err.count("reading all records of") == 1
 
 
+def test_a_statement_runs_after_its_check_with_a_sample(broker: headwater.Broker, topic: str) -> None:
+    count = 3 * reader.CHECKED_OFFSETS_MIN
+    with headwater.Producer(broker) as producer:
+        producer.produce_many(topic, ({"n": n, "is_odd": n % 2 == 1, "text": "x" * 600} for n in range(count)))
+    query = f'SELECT is_odd, count(n) FROM "{topic}" GROUP BY ALL ORDER BY ALL'
+    assert rows(query, broker) == [(False, count // 2), (True, count // 2)]
+
+
 def test_a_misspelled_field_is_reported_before_and_after_the_read(
     distant: Any, two_sizes: list[str], capsys: Any, recwarn: Any
 ) -> None:

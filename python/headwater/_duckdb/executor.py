@@ -112,7 +112,7 @@ class Executor:
             self._views.register(view.table, Rows(source, None, self._names, self._watch, self._failures))
         _, query = split_query(self._text)
         try:
-            self._connection.execute(f"DESCRIBE {query}", self._params)
+            self._connection.execute(f"DESCRIBE {query}", self._params).fetchall()
         except duckdb.Error as error:
             if self._unplanned_view(needs, error):
                 return
@@ -159,17 +159,17 @@ class Executor:
         """Begins an attempt, and gives each view its rows."""
         self._views.reset()
         self._files = []
-        self._views.clear_result()
+        self._connection.execute(f"DROP TABLE IF EXISTS {RESULT}")
         # Within a transaction, `now()` is the same for the bounds and for the statement.
         has_conditions = any(need.has_conditions for need in needs.values())
         if has_conditions:
-            self._views.begin()
+            self._connection.begin()
         parts = {view: reader.read(view, need, effort) for view, need in needs.items()}
         for view, part in parts.items():
             self._show(view.table, part.source, part.columns)
         # The statement must be undone if it turns out to have read a replaced file.
         if self._files and not has_conditions:
-            self._views.begin()
+            self._connection.begin()
         return list(parts.values())
 
     def _show(self, table: str, source: Source, columns: list[str] | None) -> str:

@@ -15,7 +15,7 @@ import duckdb
 import pyarrow as pa
 
 from headwater._duckdb import files
-from headwater._duckdb.query import PLACEHOLDER, RESULT, STATE
+from headwater._duckdb.query import PLACEHOLDER, STATE
 from headwater._duckdb.script import defined_name, keyword, names, quoted, words
 from headwater._duckdb.syntax import Parser
 from headwater.lake._readers.local_files import LocalFiles
@@ -62,8 +62,6 @@ class Views:
         self._created: list[str] = []
         # Earlier statements that may have defined a table, a view or a macro.
         self._definitions = ""
-        # A statement that does nothing still takes a noticeable part of a small query.
-        self._may_have_transaction = self._may_have_result = False
         # The names that each view, macro and prepared statement uses.
         self._names_in: dict[str, set[str]] = {}
         connection.execute(
@@ -140,22 +138,10 @@ class Views:
         self._registered.append(name)
         self.connection.register(name, duckdb1.Dataset(rows) if duckdb1 else rows)
 
-    def begin(self) -> None:
-        """Begins the transaction of an attempt."""
-        self._may_have_transaction = True
-        self.connection.begin()
-
-    def clear_result(self) -> None:
-        """Makes room for the result of an attempt."""
-        if self._may_have_result:
-            self.connection.execute(f"DROP TABLE IF EXISTS {RESULT}")
-        self._may_have_result = True
-
     def reset(self) -> None:
         """Ends an attempt to run a statement: rolls back its transaction, and removes all rows."""
-        if self._may_have_transaction:
-            with suppress(duckdb.TransactionException):
-                self.connection.rollback()
+        with suppress(duckdb.TransactionException):
+            self.connection.rollback()
         self._unregister()
 
     def drop(self) -> None:
