@@ -226,7 +226,7 @@ class Matcher:
         column, raw = next((name, raw) for name, raw in raws.items() if raw)
         compared = [each for each in self._conditions if each.operator in (*_EQUAL, "!=") and each.field]
         guards = [f"and {'.'.join(each.path)} != null" for each in compared if not has_field(raw, each.field)]
-        # A record that has these fields can only be told by its error or by its text.
+        # If the record has all compared fields, only a condition on its error or its text can exclude it.
         error_column = next((error for error, name in (VALUE_ERRORS, KEY_ERRORS) if name == column), None)
         guard = " ".join(guards) or (f"and {error_column} = null" if error_column else 'and $ != null and $ != "TEXT"')
         return MisuseError(
