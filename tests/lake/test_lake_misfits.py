@@ -13,6 +13,7 @@ import pytest
 from headwater import lake
 from headwater.errors import CorruptRecordError
 from headwater.lake._commits import positions
+from headwater.lake._state.reading import BadRows
 from support.lakes import Lake
 
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
@@ -103,7 +104,7 @@ def test_the_current_state_stops_too(directory: Lake) -> None:
 
 def test_a_table_of_an_earlier_format_keeps_its_rule(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as earlier:
-        earlier.setattr(positions, "Unchosen", type("Unchosen", (), {"BAD_ROWS": None}))
+        earlier.setattr(positions, "DEFAULT_BAD_ROWS", BadRows.UNSET)
         start_with(directory, 404, "timeout")
     footer = pq.read_metadata(next(Path(directory.to).rglob("table.parquet")))
     assert json.loads(footer.metadata[b"headwater.table"])["state"]["reading"]["on_bad_row"] is None

@@ -4,31 +4,59 @@ from __future__ import annotations
 
 from dataclasses import dataclass, fields
 
+import headwater
 import pytest
 from headwater._clients.read_options import ReadOptions, TableOptions
 from headwater.errors import MisuseError
 from headwater.lake._records.plans import Plans
-from headwater.lake._state import reading
+from headwater.lake._state.document import Document, to_text
 from headwater.lake._state.reading import Reading
+from headwater.lake._state.rules import Rules
+from headwater.lake._state.run_options import engine_options, reading_of
 from support.lakes import Lake
 
-# Stored in another form than they are given, so `STORED_OPTIONS` does not have them.
+# Each with a value that is not its default.
+STORED = {
+    "value_format": "csv",
+    "value_schema": "n long",
+    "key_format": "json",
+    "key_schema": "long",
+    "envelope": "connect",
+    "csv_delimiter": ";",
+    "partitions": (1,),
+    "isolation_level": "read_uncommitted",
+    "filter": "n > 0",
+    "bad_rows": "column",
+    "columns": ("n",),
+    "include_metadata": False,
+}
+# Stored in another form than they are given.
 STORED_BY_HAND = {"start", "end", "current_state", "schema_registry"}
 PER_RUN = {"on_data_loss", "on_unknown_order", "catalog", "storage_options", "batch_size", "threads", "config"}
 REFUSED = {"grace", "sample", "lake", "search", "search_in"}
 
 
 def test_each_read_option_is_stored_or_per_run_or_refused() -> None:
-    classified = [*reading.STORED_OPTIONS, *STORED_BY_HAND, *PER_RUN, *REFUSED]
-    hint = "an option that changes the rows of a table belongs in `STORED_OPTIONS`"
+    classified = [*STORED, *STORED_BY_HAND, *PER_RUN, *REFUSED]
+    hint = "an option that changes the rows of a table belongs in `Reading`"
     assert sorted(each.name for each in fields(ReadOptions)) == sorted(classified), hint
     # An export has its own `filter`, which can differ between topics.
     assert {*TableOptions.__annotations__, "filter"} == set(classified) - REFUSED
 
 
-def test_each_stored_option_is_in_the_stored_form() -> None:
-    for name in reading.STORED_OPTIONS:
-        assert Reading(**{name: "connect"}).to_json() != Reading().to_json(), name
+def test_each_stored_option_reaches_a_later_run() -> None:
+    given = reading_of(ReadOptions(**STORED), Rules(), needs_registry=False, has_originals=False)
+    stored = Reading.from_json(Document.parse(to_text(given.to_json(is_provisional=False)), "reading"))
+    assert engine_options(stored, ReadOptions()) == ReadOptions(**STORED)
+
+
+@pytest.mark.parametrize("name", ["envelope", "bad_rows"])
+def test_an_invalid_choice_is_reported_as_in_a_scan(directory: Lake, name: str) -> None:
+    with pytest.raises(MisuseError) as in_scan:
+        headwater.scan(directory.topic, directory.target, **{name: "other"}).to_arrow()
+    with pytest.raises(MisuseError) as in_export:
+        directory.export(**{name: "other"})
+    assert str(in_export.value) == str(in_scan.value)
 
 
 @pytest.mark.parametrize("name", sorted(REFUSED))

@@ -16,11 +16,12 @@ import pytest
 from headwater._headwater import TableColumns
 from headwater._sources.order import Truncation
 from headwater.errors import StorageError
+from headwater.lake._state.coverage import Coverage, Flaw
 from headwater.lake._state.dead_letters import Span
 from headwater.lake._state.partitioning import Days, Level, Partitioning
-from headwater.lake._state.reading import External, Reading
+from headwater.lake._state.reading import BadRows, Columns, Envelope, External, Formats, Reading, Rows
 from headwater.lake._state.rules import Rules
-from headwater.lake._state.state import FORMAT_VERSION, Current, Flaw, Position, Schema, State
+from headwater.lake._state.state import FORMAT_VERSION, Current, Position, Schema, State
 from pyiceberg.table import StaticTable
 from support import REPOSITORY
 
@@ -33,24 +34,19 @@ STATE = State(
     topic="orders",
     position=Position({0: 17, 1: 0}, "id", {0: "16-9f3a01bc"}),
     reading=Reading(
-        value_format="avro",
-        value_schema=("order.avsc", "n long"),
-        key_format="json",
-        key_schema="long",
-        envelope="debezium",
-        wraps_values=True,
-        keeps_encodings=True,
-        csv_delimiter=";",
-        needs_registry=True,
-        bad_rows="column",
-        columns=("n",),
-        include_metadata=False,
-        partitions=(0, 1),
-        isolation_level="read_uncommitted",
-        times=(1, 2),
-        has_had_rows=False,
-        has_originals=True,
-        filter="n > 0",
+        formats=Formats(
+            value_format="avro",
+            value_schema=("order.avsc", "n long"),
+            key_format="json",
+            key_schema="long",
+            envelope=Envelope.DEBEZIUM,
+            wraps_values=True,
+            keeps_encodings=True,
+            csv_delimiter=";",
+            needs_registry=True,
+        ),
+        rows=Rows((0, 1), "read_uncommitted", filter="n > 0", times=(1, 2), bad_rows=BadRows.COLUMN),
+        columns=Columns(("n",), include_metadata=False, has_originals=True),
         rules=Rules(frozenset({"card"}), frozenset({"email"}), frozenset({"__key"}), "0123456789abcdef"),
     ),
     partitioning=Partitioning((Level("city"), Level("at", "day", "at_day"))),
@@ -63,11 +59,14 @@ STATE = State(
         lost_columns=("old",),
         time_types={"at": "timestamp"},
     ),
-    flaws=frozenset(Flaw),
-    first_offsets={0: 3},
+    coverage=Coverage(
+        flaws=frozenset(Flaw),
+        first_offsets={0: 3},
+        dead_letters=(Span(0, 1, 2, 3, 4),),
+        deleted_days=Days(date(2026, 3, 1), date(2026, 3, 2)),
+    ),
     group="lake",
-    deleted_days=Days(date(2026, 3, 1), date(2026, 3, 2)),
-    dead_letters=(Span(0, 1, 2, 3, 4),),
+    is_provisional=True,
     current=Current((Truncation(0, 1, 2, 3),), has_key_schemas=True),
 )
 
@@ -132,8 +131,8 @@ def test_the_page_says_where_each_format_keeps_the_state(broker: Any, topic: str
     "state",
     [
         STATE,
-        State("orders", Position(), Reading(), Partitioning((), "topic"), first_offsets=None),
-        replace(STATE, reading=Reading(value_schema={"b": "long", "a": "long"}, key_schema=External.SCHEMA)),
+        State("orders", Position(), Reading(), Partitioning((), "topic"), coverage=Coverage(first_offsets=None)),
+        replace(STATE, reading=Reading(Formats(value_schema={"b": "long", "a": "long"}, key_schema=External.SCHEMA))),
     ],
     ids=["full", "empty", "other schemas"],
 )
@@ -142,8 +141,8 @@ def test_a_state_is_read_as_it_was_written(state: State) -> None:
 
 
 def test_a_chosen_schema_keeps_the_order_of_its_fields() -> None:
-    state = replace(STATE, reading=Reading(value_schema={"b": "long", "a": "long"}))
-    assert list(State.from_text(state.to_text()).reading.value_schema) == ["b", "a"]
+    state = replace(STATE, reading=Reading(Formats(value_schema={"b": "long", "a": "long"})))
+    assert list(State.from_text(state.to_text()).reading.formats.value_schema) == ["b", "a"]
 
 
 @pytest.mark.parametrize("group", [None, *GROUPS])
@@ -167,6 +166,7 @@ def test_each_missing_or_invalid_field_is_named(group: str | None) -> None:
     [
         ('"unit":"day"', '"unit":"week"', "state.partitioning.levels.unit"),
         ('"debezium"', '"other"', "state.reading.envelope"),
+        ('"on_bad_row":"column"', '"on_bad_row":"other"', "state.reading.on_bad_row"),
         ('"pair"', '"other"', "state.reading.values.schema.kind"),
         ('"deleted_rows"', '"other"', "state.flaws"),
         ('"0":17', '"0":true', "state.position.offsets"),

@@ -16,8 +16,9 @@ from headwater.errors import HeadwaterError
 from headwater.lake._formats.detection import Location, open_table
 from headwater.lake._readers.lakes import Lake
 from headwater.lake._records.plans import Plans, ends_of, start_offsets_of
-from headwater.lake._state.reading import Reading
-from headwater.lake._state.state import Flaw, State
+from headwater.lake._state.coverage import Flaw
+from headwater.lake._state.reading import Columns, Formats, Reading, Rows
+from headwater.lake._state.state import State
 from headwater.lake._stores.store import storage_errors
 from headwater.lake._tables.stored_rows import count_bad_rows
 from headwater.lake._tables.table import Format, Table, until_no_conflict
@@ -148,7 +149,9 @@ def _with_counts(found: TableStatus, table: Table) -> TableStatus:
         found,
         topic=state.topic,
         rows=sum(file.rows for file in files),
-        bad_rows=sum(count_bad_rows(table, file, state) for file in files) if Flaw.BAD_ROWS in state.flaws else 0,
+        bad_rows=sum(count_bad_rows(table, file, state) for file in files)
+        if Flaw.BAD_ROWS in state.coverage.flaws
+        else 0,
         last_commit=_time(table.committed_ms()),
     )
 
@@ -159,14 +162,15 @@ def _with_topic(stored: TableStatus, state: State | None, plans: Plans) -> Table
     now_ms = time.time_ns() // 1_000_000
     reading = state.reading if state else Reading()
     start = state.position.checkpoint if state else None
-    timestamps = Reading("bytes", columns=("timestamp",), partitions=reading.partitions)
-    committed = plans.plan(replace(timestamps, isolation_level=reading.isolation_level), start)
+    rows = Rows(reading.rows.partitions, reading.rows.isolation_level)
+    timestamps = Reading(Formats("bytes"), rows, Columns(("timestamp",)))
+    committed = plans.plan(timestamps, start)
     lag = sum(ends_of(committed).values()) - sum(start_offsets_of(committed).values())
     if state is None or any(loss.kind != "compacted" for loss in committed.losses):
         return replace(stored, lag=lag)
     # A later offset can have an earlier time, and an open transaction can still commit.
-    unread = plans.plan(replace(timestamps, isolation_level="read_uncommitted"), start)
-    limits_ms = [now_ms, reading.times[1], *map(_earliest_ms, unread.batches())]
+    unread = plans.plan(replace(timestamps, rows=replace(rows, isolation_level="read_uncommitted")), start)
+    limits_ms = [now_ms, reading.rows.times[1], *map(_earliest_ms, unread.batches())]
     return replace(stored, lag=lag, complete_until=_time(min(each for each in limits_ms if each is not None)))
 
 

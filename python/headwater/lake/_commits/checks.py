@@ -10,7 +10,8 @@ from headwater.lake._options import Settings
 from headwater.lake._records.feed import Feed, check_topic
 from headwater.lake._records.plans import start_offsets_of
 from headwater.lake._state.partitioning import Partitioning
-from headwater.lake._state.reading import Reading, check_unchanged
+from headwater.lake._state.reading import Reading
+from headwater.lake._state.run_options import check_unchanged
 from headwater.lake._state.state import State
 from headwater.lake._tables.table import Table
 
@@ -19,8 +20,8 @@ def check_same_rows(state: State, initial: State, partition_by: Partitioning) ->
     """Raises a `MisuseError` if a run asks for other folders or another period than those of the table."""
     if partition_by.levels and not state.partitioning.satisfies(partition_by.for_record(state.record)):
         check_unchanged("partition_by", str(state.partitioning) or None, str(partition_by))
-    start_ms, end_ms = state.reading.times
-    given_start_ms, given_end_ms = initial.reading.times
+    start_ms, end_ms = state.reading.rows.times
+    given_start_ms, given_end_ms = initial.reading.rows.times
     check_unchanged("start", start_ms, given_start_ms)
     check_unchanged("end", end_ms, given_end_ms)
     if end_ms is not None and given_end_ms is None:
@@ -34,7 +35,7 @@ def check_same_rows(state: State, initial: State, partition_by: Partitioning) ->
 def check_can_hold(stored: State, topic: str) -> None:
     """Rejects a hold on records that a table will never read."""
     check_topic(stored, topic)
-    for name, is_limited in [("partitions", stored.reading.partitions), ("end", stored.reading.times[1])]:
+    for name, is_limited in [("partitions", stored.reading.rows.partitions), ("end", stored.reading.rows.times[1])]:
         if is_limited:
             raise MisuseError(
                 f"the table was created with `{name}`, so `hold_retention` would keep the other records forever",
@@ -48,8 +49,8 @@ def check_keeps_rules(table: Table, given: Reading) -> None:
     assert table.state is not None
     stored = table.state.reading
     missing = [f"`{path}`" for path in sorted(stored.rules.paths - given.rules.paths)]
-    if stored.filter and not given.filter:
-        missing.append(f"`{stored.filter}`")
+    if stored.rows.filter and not given.rows.filter:
+        missing.append(f"`{stored.rows.filter}`")
     if missing:
         raise MisuseError(
             f"the new table would lack the rules for {listed(missing)}",
@@ -78,14 +79,14 @@ def check_current_state(table: Table, first: State, settings: Settings) -> None:
     """Rejects what could give a current state wrong rows. `first` is the state that the run asks for."""
     require("pyarrow", "lake")
     # A table from format 3 can have one.
-    if first.reading.key_schema != (table.state.reading.key_schema if table.state else None):
+    if first.reading.formats.key_schema != (table.state.reading.formats.key_schema if table.state else None):
         raise MisuseError(
             "an export of the current state cannot have a `key_schema`, because after a change of that schema, "
             "records would not find the rows of their keys",
             hint="leave it out to infer the keys, or also leave out `key_format` to compare their bytes",
             arguments={"key_schema": None, "key_format": None},
         )
-    if first.reading.times[0] is not None:
+    if first.reading.rows.times[0] is not None:
         raise MisuseError(
             "a time as `start` would leave out late changes of the current state",
             hint="give offsets, such as the `end_offsets` of a scan that ends at this time",
@@ -99,7 +100,10 @@ def check_current_state(table: Table, first: State, settings: Settings) -> None:
             hint="leave it out; for an earlier state, use a scan with `current_state=True` and this `end`",
             arguments={"end": None, "current_state": None},
         )
-    for name, is_given in [("original_values", first.reading.has_originals), ("filter", first.reading.filter)]:
+    for name, is_given in [
+        ("original_values", first.reading.columns.has_originals),
+        ("filter", first.reading.rows.filter),
+    ]:
         if is_given:
             raise MisuseError(f"`{name}` does not apply to the current state", arguments={name: None})
     if settings.retention_seconds is not None:
@@ -115,7 +119,7 @@ def check_current_state(table: Table, first: State, settings: Settings) -> None:
 
 def check_key_fields(before: State, after: State) -> None:
     """Rejects a new field in the file of a `key_schema`, with which a key would no longer find its row."""
-    if after.reading.key_schema is None or not before.reading.has_had_rows:
+    if after.reading.formats.key_schema is None or before.is_provisional:
         return
     added = [path for path in after.fields.types().keys() - before.fields.types().keys() if path[0] == after.record.key]
     if added:

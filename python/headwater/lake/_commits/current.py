@@ -21,6 +21,7 @@ from headwater._sources.changes import IS_DELETED, KEEP_BAD_ROWS, KEY, Changes, 
 from headwater._sources.names import ACTION, IS_TOMBSTONE, SOURCE_TIME, VALUE_ERRORS
 from headwater._sources.order import Order, Truncation
 from headwater.lake._errors import TooManyChangesError
+from headwater.lake._state.reading import BadRows
 from headwater.lake._state.state import Current, State
 from headwater.lake._tables.commit import Commit
 from headwater.lake._tables.files import DataFile
@@ -34,7 +35,7 @@ COMPARED_ROWS_MIN = 1_000_000
 def changes_of(records: ExportPlan, state: State, *, has_dead_letters: bool) -> Iterator[TableRows]:
     """Yields the rows of the records. One that cannot be applied is marked as bad, or is an error."""
     may_store_bad = not state.reading.leaves_out_fields
-    keeps_bad = has_dead_letters or (may_store_bad and state.reading.bad_rows == "column")
+    keeps_bad = has_dead_letters or (may_store_bad and state.reading.rows.bad_rows is BadRows.COLUMN)
     hint = "name a topic for such records as `dead_letters`" + (f"; {KEEP_BAD_ROWS}" if may_store_bad else "")
     for rows in records.batches(with_records=has_dead_letters or VALUE_ERRORS[1] in state.fields.names):
         batch = pa.record_batch(rows)

@@ -10,13 +10,15 @@ from headwater._clients.types import Offsets
 from headwater.lake._messages import log
 from headwater.lake._records.feed import Feed
 from headwater.lake._records.plans import Plans, at_time, ends_of, start_offsets_of
-from headwater.lake._records.recognition import recognized
+from headwater.lake._records.recognition import recognize
 from headwater.lake._state.partitioning import Level, Partitioning
-from headwater.lake._state.reading import Unchosen
+from headwater.lake._state.reading import BadRows
 from headwater.lake._state.state import Current, Position, State
 
 # No real record has a later timestamp: the year 2109, in ms.
 TIME_MS_MAX = 1 << 42
+# What a new table stores if its first export does not pass `bad_rows`.
+DEFAULT_BAD_ROWS = BadRows.UNDECODABLE
 
 
 class RunBounds(NamedTuple):
@@ -38,14 +40,19 @@ def resolve_bounds(feed: Feed, stored: State | None, partitioning: Partitioning)
         if not partitioning.levels:
             partitioning = Partitioning(tuple(Level(each.source, each.unit) for each in stored.partitioning.levels))
         reading = feed.reading(stored)
-        current = Current() if stored.has_keys else None
+        current = Current() if stored.is_current_state else None
+        is_provisional = stored.is_provisional
     else:
-        reading = replace(plans.given, bad_rows=plans.given.bad_rows or Unchosen.BAD_ROWS)
+        reading = plans.given
+        if reading.rows.bad_rows is BadRows.UNSET:
+            reading = reading.with_bad_rows(DEFAULT_BAD_ROWS)
         current = Current() if options.current_state else None
         empty = State(plans.topic, Position(), reading, partitioning, current=current)
-        reading = recognized(plans, empty, feed.bad_records, options.start, options.end)
+        found = recognize(plans, empty, feed.bad_records, options.start, options.end)
+        reading = replace(reading, formats=found.formats)
+        is_provisional = not found.is_final
     plan = plans.plan(reading, options.start, options.end)
-    reading = replace(reading, times=plan.times)
+    reading = reading.with_times(plan.times)
     if stored:
         if plan.offset_limits[0] is not None:
             log.warning("ignoring the start, because the table continues from its own offsets")
@@ -53,13 +60,20 @@ def resolve_bounds(feed: Feed, stored: State | None, partitioning: Partitioning)
     starts = start_offsets_of(plan)
     feed.accept(plan.losses)
     position = Position(dict(starts), starts.topic_id)
-    initial = State(plans.topic, position, reading, partitioning.for_record(reading.record), current=current)
+    initial = State(
+        plans.topic,
+        position,
+        reading,
+        partitioning.for_record(reading.record),
+        current=current,
+        is_provisional=is_provisional,
+    )
     return RunBounds(initial, {} if options.end is None else ends_of(plan), plan.shortfalls)
 
 
 def end_offsets(plans: Plans, state: State) -> Offsets:
     """Returns the first offset of each partition that the table lacks, also because of its end time."""
-    end_ms = state.reading.times[1]
+    end_ms = state.reading.rows.times[1]
     if end_ms is None:
         return state.position.checkpoint
     later = start_offsets_of(plans.plan(state.reading, at_time(end_ms)))

@@ -19,8 +19,9 @@ from headwater.lake._records.inference import next_records, types_of, with_order
 from headwater.lake._records.plans import Plans
 from headwater.lake._records.type_changes import becoming_text, changed_types
 from headwater.lake._rules.schema import columns_after_rules
+from headwater.lake._state.coverage import Flaw
 from headwater.lake._state.rules import covers
-from headwater.lake._state.state import Flaw, State
+from headwater.lake._state.state import State
 from headwater.lake._stores.store import SLOW_SECONDS
 from headwater.lake._tables.commit import committing
 from headwater.lake._tables.file_writer import Encoding
@@ -87,7 +88,7 @@ def _commit(
 ) -> State:
     """Replaces `files` with their converted rows. Returns the state that the table has afterwards."""
     # The commit sets this flaw again if a converted row is still bad.
-    state = replace(converter.after, flaws=converter.after.flaws - {Flaw.BAD_ROWS})
+    state = replace(converter.after, coverage=converter.after.coverage.without_flaw(Flaw.BAD_ROWS))
     if keeps_bad_files:
         state = state.with_flaw(Flaw.BAD_ROWS)
     if not files and state == table.state:
@@ -102,10 +103,10 @@ def _commit(
 def _report(before: State, after: State, file_count: int) -> None:
     types = [f"`{'.'.join(path)}` from {old} to {new}" for path, old, new in changed_types(before.fields, after.fields)]
     log.info("changed types: %s; files rewritten: %d", listed(types) or "none", file_count)
-    if Flaw.BAD_ROWS in after.flaws:
+    if Flaw.BAD_ROWS in after.coverage.flaws:
         problem = "the table still has bad rows, and `__value_error` or `__key_error` has their reasons"
         hint = "if a value does not fit its column, repeat this with another type in `value_schema`, such as `string`"
-        if before.has_keys:
+        if before.is_current_state:
             hint += "; a row with a bad key needs a new table"
         warn_about_bad_rows(problem, after.schema.inference, hint)
 
@@ -115,7 +116,11 @@ def _plan(table: Table, plans: Plans, state: State, ends: dict[int, int], bad_fi
     # These columns only widen as in any export, unless their type is chosen. With another type, a source of folders
     # might no longer suit a folder, and a fixed column would round its numbers. A converted key, such as "1.5" from
     # `1.50`, might differ from the key of its next change.
-    kept = [*state.partitioning.sources, *state.schema.fixed_columns, *([state.record.key] if state.has_keys else [])]
+    kept = [
+        *state.partitioning.sources,
+        *state.schema.fixed_columns,
+        *([state.record.key] if state.is_current_state else []),
+    ]
     hashed = _hashed_columns(state)
     kept += hashed
     record_columns = [*ERROR_COLUMNS, state.record.headers]
@@ -129,7 +134,7 @@ def _plan(table: Table, plans: Plans, state: State, ends: dict[int, int], bad_fi
             found = types_of(records, state)
             check_encoded_types(plans, state, ends, found.inference)
         retyping = records.retyping(
-            state.fields.without(hashed), [*hidden_columns(state, found), *hashed], state.has_keys
+            state.fields.without(hashed), [*hidden_columns(state, found), *hashed], state.is_current_state
         )
         # Numbers and times only become text if that type is chosen.
         texts = [name for name in becoming_text(state.fields, retyping.columns) if name not in kept]
@@ -140,7 +145,7 @@ def _plan(table: Table, plans: Plans, state: State, ends: dict[int, int], bad_fi
     warn_about_mixed_meanings(state, after, found)
     changed = {path[0] for path, _, _ in changed_types(state.fields, after.fields)}
     fixed = tuple(name for name in state.schema.fixed_columns if name not in changed)
-    return _Converter(state, after.with_schema(fixed_columns=fixed), retyping)
+    return _Converter(state, replace(after, schema=replace(after.schema, fixed_columns=fixed)), retyping)
 
 
 def _stored_fields(state: State, retyped: TableColumns) -> TableColumns:

@@ -15,6 +15,7 @@ from headwater.errors import HeadwaterError, MisuseError
 from headwater.lake._commits.transfer import Transfer
 from headwater.lake._rules.options import Rule
 from headwater.lake._state.rules import field_paths, unreachable_error
+from headwater.lake._state.run_options import engine_options
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import SLOW_SECONDS
 
@@ -72,14 +73,14 @@ def _in_table(transfer: Transfer, rules: list[Rule]) -> Iterator[_Fields]:
     for rule in rules:
         if rule.option != "filter":
             yield _Fields(rule, {*field_paths(state.fields), *state.reading.rules.paths}, set())
-        elif rule.text in (state.reading.filter or ""):
+        elif rule.text in (state.reading.rows.filter or ""):
             yield _Fields(rule, rule.required_fields, set())
 
 
 def _in_topic(transfer: Transfer, rules: list[Rule]) -> Iterator[_Fields]:
     state = _stored(transfer)
     read = transfer.settings.read
-    options = state.reading.applied_to(read) if state and state.reading.has_had_rows else read
+    options = engine_options(state.reading, read) if state and not state.is_provisional else read
     options = replace(options, columns=None, filter=None, start=None, current_state=None, bad_rows="column")
     found: dict[str, TableColumns] = {}
     for rule in rules:

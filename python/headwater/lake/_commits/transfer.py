@@ -37,7 +37,8 @@ from headwater.lake._records.bad_records import Destination
 from headwater.lake._records.feed import NEW_TABLE_HINT, Feed
 from headwater.lake._records.plans import Plans, ends_of, start_offsets_of
 from headwater.lake._rules.options import rules_of_topic
-from headwater.lake._state.reading import Reading
+from headwater.lake._state.reading import Reading, Rows
+from headwater.lake._state.run_options import with_changes
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import storage_errors
 from headwater.lake._tables.table import Table
@@ -195,9 +196,9 @@ class Transfer:
         """Returns where the export would continue, also if it cannot load its table."""
         state = self._table.state if self._table else None
         if state and state.topic == self.topic:
-            plan = self._plans.plan(Reading(partitions=state.reading.partitions), state.position.checkpoint)
+            plan = self._plans.plan(Reading(rows=Rows(state.reading.rows.partitions)), state.position.checkpoint)
         else:
-            plan = self._plans.plan(Reading(partitions=self._plans.given.partitions), self.settings.read.start)
+            plan = self._plans.plan(Reading(rows=Rows(self._plans.given.rows.partitions)), self.settings.read.start)
         return start_offsets_of(plan)
 
     def _catch_up(self, table: Table) -> None:
@@ -291,10 +292,10 @@ class Transfer:
         loaded = Loaded(
             offsets=state.offsets,
             ends=ends,
-            has_types=stored is not None and state.reading.has_had_rows,
+            has_types=stored is not None and not state.is_provisional,
             needs_commit=_needs_commit(table, state),
             is_new_and_local=stored is None and table.scratch is not None,
-            cuts_by_time=state.has_keys,
+            cuts_by_time=state.is_current_state,
         )
         return _TableVersion(state, table.gap, loaded)
 
@@ -314,7 +315,7 @@ def _report_unstored(stored: State | None, state: State, ends: Offsets) -> None:
             "to continue from here, start the next export at %s",
             ends.text,
         )
-    elif stored.reading.with_changes_of(state.reading) != stored.reading:
+    elif with_changes(stored.reading, state.reading) != stored.reading:
         log.warning("the table stores changed options with its next records; until then, repeat them in each export")
 
 
@@ -326,5 +327,5 @@ def _needs_commit(table: Table, state: State) -> bool:
         return bool(table.gap) or has_changed or stored.reading.rules != state.reading.rules
     # If the options name inferred fields, the table can only be created when a record has them.
     partitions_by_field = any(source != state.record.timestamp for source in state.partitioning.sources)
-    names_fields = state.reading.columns is not None or partitions_by_field
+    names_fields = state.reading.columns.chosen is not None or partitions_by_field
     return not (state.reading.rules or (names_fields and state.reading.infers_fields))

@@ -22,8 +22,9 @@ from headwater.lake._records.column_warnings import warn_about_hidden_columns, w
 from headwater.lake._records.feed import Feed
 from headwater.lake._records.recognition import warn_if_decodable
 from headwater.lake._rules.checks import check_columns
+from headwater.lake._state.coverage import Flaw
 from headwater.lake._state.rules import covers, field_paths
-from headwater.lake._state.state import Flaw, State
+from headwater.lake._state.state import State
 from headwater.lake._tables.commit import Commit, committing
 from headwater.lake._tables.files import DataFile
 from headwater.lake._tables.folders import check_levels
@@ -99,7 +100,7 @@ class Writer:
         rows = self._counted(self._row_filter(records, after).good_rows(batches))
         upsert = read_upsert(records, rows, after, is_last=is_last)
         # Tombstones do not show the format.
-        state = upsert.state.with_reading(has_had_rows=before.reading.has_had_rows or upsert.has_values)
+        state = replace(upsert.state, is_provisional=before.is_provisional and not upsert.has_values)
         if upsert.bad_rows:
             state = state.with_flaw(Flaw.BAD_ROWS)
         with committing(table, state, self._settings.encoding) as commit:
@@ -120,12 +121,12 @@ class Writer:
         if not table.state:
             if self._settings.retention_seconds is not None:
                 checks.check_has_periods(table, after)
-            if before.has_keys and feed.plans.starts_at_earliest and any(before.offsets.values()):
+            if before.is_current_state and feed.plans.starts_at_earliest and any(before.offsets.values()):
                 feed.warn_of_loss(describe_expired_keys(before.topic))
-        elif table.state.reading.has_had_rows and not (before.reading.value_format or self._has_reported_bytes):
+        elif not table.state.is_provisional and not (before.reading.formats.value_format or self._has_reported_bytes):
             self._has_reported_bytes = warn_if_decodable(feed.plans, before, after.offsets)
         # Bytes are never bad, unless a record needs a key.
-        can_be_bad = after.reading.is_decoded or after.has_keys
+        can_be_bad = after.reading.is_decoded or after.is_current_state
         if self._send_dead_letters and not (can_be_bad or self._has_reported_dead_letters):
             self._has_reported_dead_letters = True
             warn("`dead_letters` has no effect, because the table has bytes", arguments={"dead_letters": None})
@@ -191,5 +192,5 @@ def _outdated_files(table: Table, before: State, after: State, changed: list[str
     """Returns the files that a commit of `after` must write again."""
     has_other_types = table.schema.retyped(after) if table.lists_files else changed
     has_new_values = Migration(before.schema.inference, after.schema.inference).affects(after.fields)
-    has_dropped_fields = before.reading.has_had_rows and _dropped_fields(before, after)
+    has_dropped_fields = not before.is_provisional and _dropped_fields(before, after)
     return table.files() if has_other_types or has_new_values or has_dropped_fields else []

@@ -190,7 +190,7 @@ class _Eraser:
                 path = ".".join(map(json.dumps, names))
                 hint = f"erase these rows too, with `{path} != null`, or drop `{names[0]}` in an export"
                 raise MisuseError(f"the rows are erased, but other rows have the field `{path}`", hint=hint)
-        if _has_word(json.dumps(self._state.reading.to_json()), address):
+        if _has_word(json.dumps(self._state.to_json()["reading"]), address):
             problem = "the rows are erased, but the options of the table, such as its filter, have this address"
             raise MisuseError(problem, hint="export to a new table without it")
 

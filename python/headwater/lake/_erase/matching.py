@@ -13,6 +13,7 @@ from headwater._headwater import FieldFilter, TableRows
 from headwater._sources.names import KEY_ERRORS, OPTIONAL_COLUMNS, VALUE_ERRORS
 from headwater.errors import MisuseError
 from headwater.lake._erase.raw_search import Match, as_object, has_field, has_value
+from headwater.lake._state.reading import Envelope
 from headwater.lake._state.rules import ADDRESS, digest, field_paths, filtered_field
 from headwater.lake._state.state import State
 
@@ -173,7 +174,8 @@ class Matcher:
         names = self._state.fields.names
         path = ".".join(condition.path)
         problem = f"the table has no column `{path}`"
-        has_all_fields = reading.has_fields and reading.infers_fields and not (reading.columns or reading.envelope)
+        is_partial = reading.columns.chosen or reading.formats.envelope is not Envelope.ABSENT
+        has_all_fields = reading.has_fields and reading.infers_fields and not is_partial
         may_be_raw = (self._state.record.value in names and not has_all_fields) if condition.field else self._raw
         if condition.is_on_key or not may_be_raw:
             raise MisuseError(problem, hint=f"choose from {', '.join(names)}")
@@ -189,7 +191,7 @@ class Matcher:
         return [condition._replace(path=each.split(".")) for each in similar if condition.field == condition.path]
 
     def _is_column(self, condition: _Condition) -> bool:
-        if condition.path == [_KEY] or (condition.is_on_key and not self._state.reading.key_format):
+        if condition.path == [_KEY] or (condition.is_on_key and not self._state.reading.formats.key_format):
             return self._key is not None
         types = self._state.fields.types()
         is_inside = any(

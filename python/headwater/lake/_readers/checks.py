@@ -13,7 +13,8 @@ from headwater.lake._readers.request import Request
 from headwater.lake._readers.selection import EARLIEST
 from headwater.lake._readers.snapshot import Snapshot
 from headwater.lake._records.bad_records import warn_about_bad_rows
-from headwater.lake._state.state import Flaw
+from headwater.lake._state.coverage import Flaw
+from headwater.lake._state.reading import Envelope
 from headwater.lake._tables.stored_rows import report_missing
 
 
@@ -44,7 +45,7 @@ def check_copy(request: Request, snapshot: Snapshot) -> None:
     accept(losses, request.plans.options.on_data_loss)
     if snapshot.result_state.reading.rules:
         raise MisuseError(f"the table `{name}` drops or hashes fields, so it has no original records")
-    if Flaw.REPEATED_OFFSETS in snapshot.result_state.flaws:
+    if Flaw.REPEATED_OFFSETS in snapshot.result_state.coverage.flaws:
         raise MisuseError(
             f"the topic of `{name}` was recreated or truncated, so its offsets do not order the records",
             hint="select and sort its rows with SQL, and send them with `send_arrow`",
@@ -55,20 +56,20 @@ def check_history(snapshot: Snapshot, on_data_loss: str) -> None:
     """Checks that the table has the complete, ordered history that `current_state` needs."""
     location = snapshot.stored.handle.location
     state = snapshot.result_state
-    if Flaw.REPEATED_OFFSETS in state.flaws:
+    if Flaw.REPEATED_OFFSETS in state.coverage.flaws:
         raise MisuseError(
             f"the topic of `{location}` was recreated or truncated, so the offsets in the table do not tell "
             "which row of a key is the last",
             hint="leave out `lake` to get the current state of the records that the topic has now",
             arguments={"lake": None},
         )
-    if Flaw.DELETED_ROWS in state.flaws:
+    if Flaw.DELETED_ROWS in state.coverage.flaws:
         problem = f"rows of the table `{location}` have expired or were deleted, so keys may be missing or outdated"
         accept([Loss("deleted", problem)], on_data_loss)
-    elif Flaw.SKIPPED_RECORDS in state.flaws or snapshot.lacks_beginning:
+    elif Flaw.SKIPPED_RECORDS in state.coverage.flaws or snapshot.lacks_beginning:
         warn_of_loss(f"the table `{location}` lacks records of its topic, so keys may be missing or outdated")
     markers = [name for name in MARKERS if name in state.fields.names]
-    if markers and state.reading.envelope == "connect":
+    if markers and state.reading.formats.envelope is Envelope.CONNECT:
         warn(
             f"the table `{location}` has `{markers[0]}` as an ordinary field, so rows that it deletes stay",
             hint='export to a new table with `envelope="debezium"`',
@@ -88,7 +89,7 @@ def _lost_at_start(deletions: list[Loss], snapshot: Snapshot) -> list[Loss]:
     lost = [loss for loss in deletions if loss.deleted and loss.deleted[1] < firsts.get(loss.deleted[0], 0)]
     # A deletion after a start time has no offsets. The table covers it if it has a row from before that time.
     by_time = {loss.partition: loss for loss in deletions if not loss.deleted and loss.partition in firsts}
-    exported_since_ms, _ = state.reading.times
+    exported_since_ms, _ = state.reading.rows.times
     start = snapshot.selection.microseconds.start
     if not by_time or (exported_since_ms is not None and exported_since_ms * 1000 <= start):
         return lost
@@ -114,13 +115,13 @@ def _warn_of_changed_values(snapshot: Snapshot) -> None:
     state = snapshot.stored.state
     name = snapshot.stored.table.name
     inferences = [records.plan.inference for records in (snapshot.head, snapshot.tail) if records]
-    if Flaw.BAD_ROWS in state.flaws or any(inference and inference.misfits for inference in inferences):
+    if Flaw.BAD_ROWS in state.coverage.flaws or any(inference and inference.misfits for inference in inferences):
         warn_about_bad_rows(
             f"values that cannot be decoded or do not fit the columns of `{name}` are null; `__value_error` has the "
             "reason, and `__value_raw` the record",
             snapshot.result_state.schema.inference,
         )
-    if Flaw.LOOKALIKES in state.flaws and "variant" in state.columns.types().values():
+    if Flaw.AMBIGUOUS_STRINGS in state.coverage.flaws and "variant" in state.columns.types().values():
         warn(
             f'among mixed values, the table `{name}` stores a string such as "80" or "true" like the number or the '
             "boolean, and this scan returns it as that",

@@ -35,10 +35,14 @@ class ScanColumns:
         state = self._state
         schema = pa.schema(self._fields)
         on_request = {ACTION, *(state.reading.original_columns if state.reading.has_fields else ())}
-        names = [name for name in state.fields.names if name not in on_request or name in (state.reading.columns or ())]
+        names = [
+            name
+            for name in state.fields.names
+            if name not in on_request or name in (state.reading.columns.chosen or ())
+        ]
         if self.derives_tombstones:
             schema = schema.append(pa.field(TOMBSTONE, pa.bool_()))
-        if state.reading.columns is None:
+        if state.reading.columns.chosen is None:
             names = [name for name in names if name not in METADATA]
             # Most libraries need at least one column, also for an empty topic.
             if with_metadata or not names:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from headwater._sources.pushdown import overlap
 from headwater.lake._readers.selection import ALL_OFFSETS, ALL_TIMES, Selection, microseconds, times_of_days
 from headwater.lake._readers.stored_files import StoredFiles
-from headwater.lake._state.state import Flaw
+from headwater.lake._state.coverage import Flaw
 
 
 class Cause(Enum):
@@ -56,11 +56,11 @@ def _lost(stored: StoredFiles) -> Iterator[Gap]:
     table = f"the table `{stored.table.name}`"
     if stored.missing:
         yield Gap(Cause.MISSING_FILES, f"files of {table} are missing")
-    elif Flaw.DELETED_ROWS in state.flaws:
+    elif Flaw.DELETED_ROWS in state.coverage.flaws:
         message = f"rows of {table} have expired or were deleted, and this scan lacks them"
-        yield Gap(Cause.DELETED_ROWS, message, times_of_days(state, state.deleted_days))
-    if Flaw.SKIPPED_RECORDS in state.flaws:
-        is_ambiguous = stored.exact_first_offsets is None and state.reading.times[0] is not None
+        yield Gap(Cause.DELETED_ROWS, message, times_of_days(state, state.coverage.deleted_days))
+    if Flaw.SKIPPED_RECORDS in state.coverage.flaws:
+        is_ambiguous = stored.exact_first_offsets is None and state.reading.rows.times[0] is not None
         cause = Cause.POSSIBLY_SKIPPED_RECORDS if is_ambiguous else Cause.SKIPPED_RECORDS
         yield Gap(cause, f"{table} does not have all records of its topic, and this scan lacks them too")
 
@@ -68,12 +68,12 @@ def _lost(stored: StoredFiles) -> Iterator[Gap]:
 def _rejected(stored: StoredFiles) -> Iterator[Gap]:
     state = stored.state
     table = f"the table `{stored.table.name}`"
-    if state.reading.filter:
-        yield Gap(Cause.FILTER, f"{table} only has the records that match `{state.reading.filter}`")
+    if state.reading.rows.filter:
+        yield Gap(Cause.FILTER, f"{table} only has the records that match `{state.reading.rows.filter}`")
     message = f"{table} lacks the records that its export has sent to the dead letters"
-    if Flaw.DEAD_LETTERS in state.flaws and not state.dead_letters:
+    if Flaw.DEAD_LETTERS in state.coverage.flaws and not state.coverage.dead_letters:
         yield Gap(Cause.DEAD_LETTERS, message)
-    for span in state.dead_letters:
+    for span in state.coverage.dead_letters:
         yield Gap(
             Cause.DEAD_LETTERS,
             f"{message}, such as offset {span.first_offset} of {state.topic}-{span.partition}",
@@ -89,14 +89,16 @@ def _outside_export(stored: StoredFiles, selection: Selection) -> Iterator[Gap]:
         f"the table `{stored.table.name}` only has some times or partitions of its topic, and this scan lacks the "
         "other records"
     )
-    start_ms, end_ms = state.reading.times
+    start_ms, end_ms = state.reading.rows.times
     # If every offset has a row, the start time has left out no late record. The head supplies the earlier ones.
-    offset_count = sum(state.offsets.values()) - sum((state.first_offsets or {}).values())
-    has_every_offset = state.first_offsets is not None and sum(file.rows for file in stored.files) == offset_count
+    offset_count = sum(state.offsets.values()) - sum((state.coverage.first_offsets or {}).values())
+    has_every_offset = (
+        state.coverage.first_offsets is not None and sum(file.rows for file in stored.files) == offset_count
+    )
     if start_ms is not None and not has_every_offset:
         yield Gap(Cause.PARTIAL_EXPORT, message, microseconds(None, start_ms))
     if end_ms is not None:
         yield Gap(Cause.PARTIAL_EXPORT, message, microseconds(end_ms, None))
     # A scan that names its partitions can only name those of the table.
-    if state.reading.partitions is not None and selection.partitions is None:
+    if state.reading.rows.partitions is not None and selection.partitions is None:
         yield Gap(Cause.PARTIAL_EXPORT, message)

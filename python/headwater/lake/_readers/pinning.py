@@ -21,9 +21,10 @@ from headwater.lake._records.bad_records import first_misfit
 from headwater.lake._records.feed import Feed, NextRecords
 from headwater.lake._records.plans import Plans, start_offsets_of
 from headwater.lake._rules.schema import columns_after_rules
+from headwater.lake._state.coverage import Flaw
 from headwater.lake._state.reading import Reading
 from headwater.lake._state.rules import Rules
-from headwater.lake._state.state import Flaw, Position, State
+from headwater.lake._state.state import Position, State
 from headwater.lake._tables.table import CONFLICTS_MAX, Table
 
 
@@ -62,7 +63,7 @@ def _pin_once(plans: Plans, partitions: Sequence[int] | None) -> tuple[Request, 
         tail=Records.of(tail),
         result_state=result_state,
         fields_text=_selectable_fields(result_state, tail).to_text(),
-        lacks_beginning=not has_start and any(map(request.topic_starts.get, result_state.first_offsets or ())),
+        lacks_beginning=not has_start and any(map(request.topic_starts.get, result_state.coverage.first_offsets or ())),
     )
 
 
@@ -90,11 +91,15 @@ def _pin_topic(request: Request, stored: StoredFiles) -> _TopicRecords:
     head = _pin_head(feed, table, tail.state, _head_ranges(request, before_tail, ends))
     if head is None:
         return _TopicRecords(None, tail.records, tail.state)
-    if (head.state.schema, head.state.reading) == (tail.state.schema, tail.state.reading):
+    if _reads_alike(head.state, tail.state):
         return _TopicRecords(head.records, tail.records, head.state)
     # The head has changed the columns, so the tail needs them too.
     tail = feed.read_next(table, replace(head.state, position=before_tail.position), ends)
     return _TopicRecords(head.records, tail.records, tail.state)
+
+
+def _reads_alike(one: State, other: State) -> bool:
+    return (one.schema, one.reading, one.is_provisional) == (other.schema, other.reading, other.is_provisional)
 
 
 def _pin_head(feed: Feed, table: Table, state: State, ranges: dict[int, range]) -> NextRecords | None:
@@ -112,10 +117,10 @@ def _before_tail(request: Request, state: State, ends: dict[int, int]) -> State:
     selection = request.selection
     start_ms, _ = selection.times_ms
     # The records after the end time of the table are not a part of it.
-    _, end_ms = intersect(state.reading.times, selection.times_ms)
+    _, end_ms = intersect(state.reading.rows.times, selection.times_ms)
     if start_ms is not None and end_ms is not None:
         start_ms = min(start_ms, end_ms)
-    state = state.with_reading(times=(start_ms, end_ms))
+    state = replace(state, reading=state.reading.with_times((start_ms, end_ms)))
     offsets = {at: min(max(offset, selection.offsets(at).start), ends[at]) for at, offset in state.offsets.items()}
     return replace(state, position=replace(state.position, offsets=offsets))
 
@@ -123,7 +128,7 @@ def _before_tail(request: Request, state: State, ends: dict[int, int]) -> State:
 def _head_ranges(request: Request, state: State, ends: dict[int, int]) -> dict[int, range]:
     """Returns the selected offsets before the table that the topic holds. An empty range is at its partition's end."""
     # After a rollback, the first offsets may belong to other records.
-    table_starts = {} if Flaw.REPEATED_OFFSETS in state.flaws else state.first_offsets or {}
+    table_starts = {} if Flaw.REPEATED_OFFSETS in state.coverage.flaws else state.coverage.first_offsets or {}
     ranges = {
         at: overlap(range(start, table_starts.get(at, 0)), request.selection.offsets(at))
         for at, start in request.topic_starts.items()
@@ -147,7 +152,7 @@ def _check_values_fit(records: ExportPlan, state: State) -> None:
 
 def _selectable_fields(state: State, tail: ExportPlan) -> TableColumns:
     """Adds the columns of the record that a table leaves out if all its rows have the same value."""
-    if state.reading.columns is not None:
+    if state.reading.columns.chosen is not None:
         return state.fields
     record = state.record
     constant = [name for name in (record.key, record.topic, record.headers) if name not in state.fields.names]

@@ -44,7 +44,7 @@ def end_offsets(snapshot: Snapshot) -> Offsets:
     _, end_ms = snapshot.selection.times_ms
     if end_ms is not None:
         # The first record at or after the end time can also be in the head or in the files.
-        table_starts = snapshot.stored.state.first_offsets or {}
+        table_starts = snapshot.stored.state.coverage.first_offsets or {}
         head_ends = snapshot.head.plan.end_offsets if snapshot.head else Offsets()
         ends |= {at: offset for at, offset in head_ends.items() if at in ends and offset < table_starts.get(at, 0)}
         later = replace(snapshot.selection, times_ms=(end_ms, None))

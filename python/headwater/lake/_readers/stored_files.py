@@ -23,8 +23,9 @@ from headwater._headwater import TableColumns
 from headwater._sources.pushdown import overlap
 from headwater.lake._errors import FileChangedError
 from headwater.lake._formats.detection import open_existing
+from headwater.lake._state.coverage import Flaw
 from headwater.lake._state.partitioning import Folder
-from headwater.lake._state.state import Flaw, State, select_columns
+from headwater.lake._state.state import State, select_columns
 from headwater.lake._stores.store import StorageOptions
 from headwater.lake._tables.files import DataFile
 from headwater.lake._tables.stored_rows import read
@@ -79,7 +80,7 @@ class StoredFiles(NamedTuple):
     def exact_first_offsets(self) -> dict[int, int] | None:
         """The first offsets that the table has stored. Those of `state` may be estimated from its rows."""
         assert self.table.state is not None
-        return self.table.state.first_offsets
+        return self.table.state.coverage.first_offsets
 
     def with_files(self, files: Sequence[DataFile]) -> StoredFiles:
         return self._replace(files=files)
@@ -87,17 +88,18 @@ class StoredFiles(NamedTuple):
     def with_estimated_first_offsets(self, topic_starts: dict[int, int]) -> StoredFiles:
         """Takes the first offsets from the rows, if an earlier format has not stored them."""
         state = self.state
-        if state.first_offsets is not None or Flaw.REPEATED_OFFSETS in state.flaws:
+        if state.coverage.first_offsets is not None or Flaw.REPEATED_OFFSETS in state.coverage.flaws:
             return self
         in_both = {at: start for at, start in topic_starts.items() if start < state.offsets[at]}
         lowest = self.lowest_values(state.record.offset, in_both)
         if lowest is None:
             return self
         firsts = {at: min(offset, lowest.get(at, offset)) for at, offset in state.offsets.items()}
+        coverage = state.coverage.beginning_at(firsts)
         if any(firsts[at] for at in topic_starts) and not any(topic_starts.values()):
             # The topic has deleted nothing, so the table has only begun late.
-            state = replace(state, flaws=state.flaws - {Flaw.SKIPPED_RECORDS})
-        return self._replace(state=state.beginning_at(firsts))
+            coverage = coverage.without_flaw(Flaw.SKIPPED_RECORDS)
+        return self._replace(state=replace(state, coverage=coverage))
 
     def without_missing(self, needed: Sequence[DataFile]) -> StoredFiles:
         """Moves the `needed` files that were deleted to `missing`. A file that was just merged is not missing."""
@@ -144,7 +146,7 @@ class StoredFiles(NamedTuple):
         """
         state = self.state
         partition = state.record.partition
-        if Flaw.DELETED_ROWS in state.flaws or not {partition, column} <= {*state.columns.names}:
+        if Flaw.DELETED_ROWS in state.coverage.flaws or not {partition, column} <= {*state.columns.names}:
             return None
         lowest: dict[int, int] = {}
         batches = self.read(select_columns(state.fields, (partition, column)), state)

@@ -28,7 +28,8 @@ from headwater.lake._readers.local_files import has_other_values
 from headwater.lake._readers.selection import Ranges
 from headwater.lake._readers.snapshot import Snapshot
 from headwater.lake._readers.stored_files import StoredFiles
-from headwater.lake._state.state import Flaw, select_columns
+from headwater.lake._state.coverage import Flaw
+from headwater.lake._state.state import select_columns
 
 
 class TailReader:
@@ -71,7 +72,7 @@ class TailReader:
 
     def _read_table(self, exported: Snapshot, *, accepts_loss: bool) -> Iterator[TableRows]:
         state = exported.stored.state
-        has_skipped = Flaw.SKIPPED_RECORDS in state.flaws
+        has_skipped = Flaw.SKIPPED_RECORDS in state.coverage.flaws
         if has_skipped and not accepts_loss:
             raise _moved_error() from None
         offset_count = sum(len(exported.selection.offsets(partition)) for partition in self._unread)
@@ -112,11 +113,12 @@ class TailReader:
         return (
             not newest.table.gap
             and state.position.topic_id == expected.position.topic_id
-            and state.flaws - {Flaw.SKIPPED_RECORDS} <= expected.flaws - {Flaw.REPEATED_OFFSETS}
+            and state.coverage.flaws - {Flaw.SKIPPED_RECORDS} <= expected.coverage.flaws - {Flaw.REPEATED_OFFSETS}
             and Cause.DELETED_ROWS not in selected_gaps(newest, snapshot.selection).keys() - known_gaps
             # A table with a start time leaves out late records.
-            and state.reading.times[0] is None
-            and (state.reading.rules, state.reading.filter) == (expected.reading.rules, expected.reading.filter)
+            and state.reading.rows.times[0] is None
+            and (state.reading.rules, state.reading.rows.filter)
+            == (expected.reading.rules, expected.reading.rows.filter)
             and state.schema.lost_columns == expected.schema.lost_columns
             and {*bound_columns} <= {*state.fields.names} & {*expected.fields.names}
             and not has_other_values(select_columns(expected.fields, self._names), state, expected)

@@ -17,7 +17,7 @@ from headwater.lake._records.columns import ERROR_COLUMNS
 from headwater.lake._records.engine_text import advice_for_exports, is_misfit, without_values
 from headwater.lake._records.hints import KEY_TYPE_HINT, RETYPE_HINT, bad_record_hint, data_keys_hint, filter_hint
 from headwater.lake._records.plans import fetching
-from headwater.lake._state.reading import Reading, Unchosen
+from headwater.lake._state.reading import BadRows, Reading
 from headwater.lake._state.state import State
 
 _ARGUMENTS = {"bad_rows": "column", **dict.fromkeys(["dead_letters", "value_schema", "key_schema", "columns"])}
@@ -31,22 +31,24 @@ class Destination(Enum):
     DEAD_LETTERS = "dead letters"
 
 
-def bad_rows_option(destination: Destination, reading: Reading, given: Reading) -> str | Unchosen | None:
+def bad_rows_option(destination: Destination, reading: Reading, given: Reading) -> BadRows:
     """Returns the engine's `bad_rows` for a table with this `reading`, in a run with the `given` options."""
     match destination:
         case Destination.QUERY:
             # A table with rules has no error column, so a row of nulls would be unexplained. The query must ask for it.
-            return "fail" if reading.rules and given.bad_rows != "column" else reading.bad_rows
+            return (
+                BadRows.FAIL if reading.rules and given.rows.bad_rows is not BadRows.COLUMN else reading.rows.bad_rows
+            )
         case Destination.TABLE:
             # The raw bytes of the record would have the fields that the table leaves out.
-            return "fail" if reading.leaves_out_fields else reading.bad_rows
+            return BadRows.FAIL if reading.leaves_out_fields else reading.rows.bad_rows
         case Destination.DEAD_LETTERS:
-            if selected := set(ERROR_COLUMNS).intersection(reading.columns or ()):
+            if selected := set(ERROR_COLUMNS).intersection(reading.columns.chosen or ()):
                 problem = f"`dead_letters` replaces the column `{min(selected)}`"
                 raise MisuseError(problem, arguments={"dead_letters": None})
             # The writer finds dead letters by their error column. Undecoded values have no such column, so a record
             # that the filter cannot read would be stored.
-            return "fail" if reading.filter and not reading.has_fields else "column"
+            return BadRows.FAIL if reading.rows.filter and not reading.has_fields else BadRows.COLUMN
 
 
 def check_fits(records: ExportPlan, state: State) -> None:
@@ -58,7 +60,7 @@ def check_fits(records: ExportPlan, state: State) -> None:
 
 def first_misfit(records: ExportPlan, state: State) -> str | None:
     """Describes the first value that does not fit its column, unless the user has accepted such values."""
-    if state.reading.bad_rows is not Unchosen.BAD_ROWS:
+    if state.reading.rows.bad_rows is not BadRows.UNDECODABLE:
         return None
     # Without these columns, the decoder itself stops at a bad record.
     if not (_may_have_misfits(records, state) and {*ERROR_COLUMNS} & {*TableColumns(records).names}):
@@ -73,7 +75,9 @@ def first_misfit(records: ExportPlan, state: State) -> str | None:
 
 def _may_have_misfits(records: ExportPlan, state: State) -> bool:
     # Inference does not look at the fields with chosen types.
-    has_chosen_types = state.reading.value_schema or state.reading.key_schema or state.schema.declared_types
+    has_chosen_types = (
+        state.reading.formats.value_schema or state.reading.formats.key_schema or state.schema.declared_types
+    )
     return bool(has_chosen_types or (records.inference and records.inference.misfits))
 
 
@@ -121,16 +125,16 @@ def warn_about_misfits(state: State, records: ExportPlan, rows: int) -> None:
     if not (rows and records.inference):
         return
     fields = records.inference.misfits
-    has_chosen_types = state.reading.value_schema is not None or state.reading.key_schema is not None
+    has_chosen_types = state.reading.formats.value_schema is not None or state.reading.formats.key_schema is not None
     if fields:
         names = ", ".join(f"`{name}`" for name in fields)
         problem = (
             f"rows that cannot be decoded or do not fit the table's columns: {rows:,}; the values of {names} that do "
             "not fit are null, and `__value_raw` or `__key_raw` has each record"
         )
-        has_bad_keys = state.has_keys and any(name.partition(".")[0] == state.record.key for name in fields)
+        has_bad_keys = state.is_current_state and any(name.partition(".")[0] == state.record.key for name in fields)
         warn_about_bad_rows(problem, records.inference, KEY_TYPE_HINT if has_bad_keys else RETYPE_HINT)
-    elif has_chosen_types and state.reading.bad_rows is None:
+    elif has_chosen_types and state.reading.rows.bad_rows is BadRows.UNSET:
         # Inference does not look at the fields with chosen types, so it has not counted their bad values.
         warn(
             f"rows that cannot be decoded or do not fit the chosen types: {rows:,}; `__value_error` or `__key_error` "

@@ -11,7 +11,7 @@ from headwater.lake._state.state import State, types_by_name
 
 def warn_about_mixed_meanings(before: State, after: State, found: RecordTypes) -> None:
     """Warns if the new rows have another record type than the stored ones, or their times another unit or zone."""
-    if not before.reading.has_had_rows:
+    if before.is_provisional:
         return
     record_types = list(dict.fromkeys(filter(None, [*before.schema.record_types, found.record_type])))
     if found.has_rows and len(record_types) > 1 and "__type" not in after.fields.names:
@@ -24,7 +24,9 @@ def warn_about_mixed_meanings(before: State, after: State, found: RecordTypes) -
     for name, old in before.schema.time_types.items():
         is_in_key = name.partition(".")[0] == after.record.key
         # Only a chosen type can change what a time means. Without one, the records themselves say it.
-        has_chosen_types = (after.reading.key_schema if is_in_key else after.reading.value_schema) is not None
+        has_chosen_types = (
+            after.reading.formats.key_schema if is_in_key else after.reading.formats.value_schema
+        ) is not None
         # A type without a unit or a zone is that of its column. If the column changes, its values are converted.
         is_converted = "[" not in old and columns.get(name) != old
         if after.schema.time_types.get(name) != old and has_chosen_types and not is_converted:
@@ -39,17 +41,20 @@ def warn_about_new_columns(stored: State | None, before: State, after: State) ->
     """Warns of the columns that a commit adds. `before` is the `stored` state with the options of this run."""
     _warn_about_new_names(before, after)
     _warn_about_json(before, after)
-    if stored and stored.reading.has_had_rows:
+    if stored and not stored.is_provisional:
         _warn_about_added_columns(stored, after)
 
 
 def _warn_about_added_columns(stored: State, after: State) -> None:
     """Reports the new columns of a table whose options have left out fields so far."""
     old = stored.reading
-    has_all_fields = old.columns is None and (
-        stored.schema.is_from_records or is_partial(str(old.value_schema or "..."))
+    has_all_fields = old.columns.chosen is None and (
+        stored.schema.is_from_records or is_partial(str(old.formats.value_schema or "..."))
     )
-    has_same_options = old.columns == after.reading.columns and old.value_schema == after.reading.value_schema
+    has_same_options = (
+        old.columns.chosen == after.reading.columns.chosen
+        and old.formats.value_schema == after.reading.formats.value_schema
+    )
     if has_all_fields or has_same_options:
         return
     # No warning for these: null is the right error of an earlier row, and the rewrite fills in its `__type`.

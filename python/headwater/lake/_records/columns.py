@@ -8,7 +8,7 @@ The engine only widens a stored column to a type that keeps its values; see `typ
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from headwater._headwater import Inference, Migration, TableColumns
 from headwater._sources.names import ACTION, ALL_FIELDS, DECODED, KEY_ERRORS, TOMBSTONE, VALUE_ERRORS
@@ -42,19 +42,19 @@ class RecordTypes:
 def columns_to_read(state: State) -> list[str]:
     """Returns the columns that the user has chosen, and those that the export itself needs."""
     record = state.record
-    columns = _default_columns(state) if state.reading.columns is None else _chosen_columns(state)
+    columns = _default_columns(state) if state.reading.columns.chosen is None else _chosen_columns(state)
     columns += state.reading.original_columns
     identity = [record.key, record.partition, record.offset]
-    if state.has_keys:
+    if state.is_current_state:
         columns += [*identity, record.timestamp, ACTION]
-    elif state.reading.has_fields and (state.reading.columns is None or {*identity} <= {*columns}):
+    elif state.reading.has_fields and (state.reading.columns.chosen is None or {*identity} <= {*columns}):
         # `ACTION` marks deletions, so that a query can compute the current state. That also needs the `identity`.
         columns.append(ACTION)
     return list(dict.fromkeys(columns))
 
 
 def _chosen_columns(state: State) -> list[str]:
-    columns = list(state.reading.columns or ())
+    columns = list(state.reading.columns.chosen or ())
     if state.reading.leaves_out_fields:
         return [name for name in columns if name not in ERROR_COLUMNS]
     # Only the raw bytes of a bad row preserve the values that do not fit.
@@ -66,7 +66,7 @@ def _default_columns(state: State) -> list[str]:
     reading = state.reading
     if not reading.is_decoded:
         return list(state.record)
-    on_request = () if reading.include_metadata else (DECODED.topic, DECODED.timestamp_type)
+    on_request = () if reading.columns.include_metadata else (DECODED.topic, DECODED.timestamp_type)
     names = [name for name in DECODED if name not in on_request or name in state.fields.names]
     if not reading.has_fields:
         return names
@@ -75,15 +75,15 @@ def _default_columns(state: State) -> list[str]:
 
 def adapts_to_records(state: State) -> bool:
     """Returns whether a table only gets the columns for keys and headers once a record has some."""
-    return state.reading.columns is None and state.reading.value_format != "bytes"
+    return state.reading.columns.chosen is None and state.reading.formats.value_format != "bytes"
 
 
 def hidden_columns(state: State, found: RecordTypes) -> list[str]:
     """Returns the columns that are read, but that a table does not get."""
-    needs_keys = state.has_keys or found.has_decoded_keys
+    needs_keys = state.is_current_state or found.has_decoded_keys
     unused = [getattr(state.record, name) for name in found.unused if name != "key" or not needs_keys]
     # Every row of a current state is an upsert.
-    return [*unused, ACTION, TOMBSTONE] if state.has_keys else unused
+    return [*unused, ACTION, TOMBSTONE] if state.is_current_state else unused
 
 
 def evolve_schema(state: State, table: TableSchema, found: RecordTypes) -> State:
@@ -91,17 +91,17 @@ def evolve_schema(state: State, table: TableSchema, found: RecordTypes) -> State
     before = without_dropped_fields(_without_guessed_columns(state, found))
     fields = _widened_fields(before, found)
     after = adopt_fields(_with_record_type(before, found, fields), table, found, fields)
-    if table.state and state.reading.value_schema not in (None, table.state.reading.value_schema):
+    if table.state and state.reading.formats.value_schema not in (None, table.state.reading.formats.value_schema):
         _check_chosen_json(before.fields, after.fields)
     return after
 
 
 def _without_guessed_columns(state: State, found: RecordTypes) -> State:
     """Clears the schema of a table that has never had a row, so that its first records decide the columns."""
-    if state.reading.has_had_rows:
+    if not state.is_provisional:
         return state
-    cleared = state.with_schema(columns=TableColumns(), original_columns=None, inference=None, time_types={})
-    return cleared.with_reading(has_had_rows=found.has_rows)
+    cleared = replace(state.schema, columns=TableColumns(), original_columns=None, inference=None, time_types={})
+    return replace(state, schema=cleared, is_provisional=not found.has_rows)
 
 
 def _widened_fields(state: State, found: RecordTypes) -> TableColumns:
@@ -116,7 +116,8 @@ def _with_record_type(state: State, found: RecordTypes, fields: TableColumns) ->
     """Stores the record type of the first rows, unless each row has its own in the column `__type`."""
     if not found.has_rows or "__type" in fields.names:
         return state
-    return state.with_schema(record_type=next(iter(state.schema.record_types), found.record_type))
+    record_type = next(iter(state.schema.record_types), found.record_type)
+    return replace(state, schema=replace(state.schema, record_type=record_type))
 
 
 def adopt_fields(state: State, table: TableSchema, found: RecordTypes, fields: TableColumns) -> State:
@@ -125,13 +126,15 @@ def adopt_fields(state: State, table: TableSchema, found: RecordTypes, fields: T
     new = types_by_name(columns_after_rules(found.columns, state.reading.rules, fields))
     time_types = {name: type for name, type in new.items() if "timestamp" in type or "duration" in type}
     time_types |= {name: type for name, type in state.schema.time_types.items() if name in known and name not in new}
-    state = state.with_schema(inference=_inference_after(state, found), time_types=time_types)
-    return table.adapted(state.with_fields(fields))
+    state = replace(
+        state, schema=replace(state.schema, inference=_inference_after(state, found), time_types=time_types)
+    )
+    return table.with_names_and_partitioning(state.with_fields(fields))
 
 
 def types_of_added_columns(state: State, after: State, table: TableSchema, found: RecordTypes) -> dict[str, str]:
     """Returns the types of the columns that another program has added for new JSON fields."""
-    if after.schema.is_from_records or after.reading.value_schema is not None:
+    if after.schema.is_from_records or after.reading.formats.value_schema is not None:
         return {}
     new = {*found.value_fields} - {*state.schema.declared_types}
     return {name: type for name, type in table.declared_types(after).items() if name in new}
@@ -143,7 +146,7 @@ def _inference_after(state: State, found: RecordTypes) -> Inference | None:
     if inference is None:
         return None
     inference = inference_after_rules(inference.without_counts(), state, found.columns)
-    return inference.only_of(state.reading.columns or ()) if state.reading.selects_fields else inference
+    return inference.only_of(state.reading.columns.chosen or ()) if state.reading.selects_fields else inference
 
 
 def _check_chosen_json(old: TableColumns, new: TableColumns) -> None:

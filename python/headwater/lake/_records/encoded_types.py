@@ -48,9 +48,9 @@ def _check_same_meaning(state: State, stored: dict[str, list[_Type]], new: dict[
     if keys:
         choices.append(f'`key_schema="{_key_type(state, stored["key_fields"][0], new["key_fields"][0])}"`')
     hint = f"run one export with `retype=True` and {' and '.join(choices)}"
-    if state.reading.value_schema is not None and values:
+    if state.reading.formats.value_schema is not None and values:
         hint += ", with your other types added"
-    if keys and state.has_keys:
+    if keys and state.is_current_state:
         hint = KEY_TYPE_HINT
     raise MisuseError(
         f"the table has Kafka Connect's encoding of `{next(iter(values), state.record.key)}`, such as a number for a "

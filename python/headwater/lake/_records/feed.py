@@ -19,7 +19,8 @@ from headwater.lake._records.losses import on_data_loss, skip_losses
 from headwater.lake._records.plans import Needs, Plans, ends_of, fetching, start_offsets_of
 from headwater.lake._records.recognition import with_known_formats
 from headwater.lake._records.type_changes import with_wider_numbers
-from headwater.lake._state.reading import Reading, check_unchanged
+from headwater.lake._state.reading import Reading
+from headwater.lake._state.run_options import check_unchanged, continued_reading
 from headwater.lake._state.state import Position, Schema, State
 from headwater.lake._stores.store import SLOW_SECONDS
 from headwater.lake._tables.stored_rows import inexact_fields
@@ -54,8 +55,8 @@ class Feed:
     def reading(self, state: State) -> Reading:
         """Returns how the next records of a table are read. Raises a `MisuseError` if the options conflict with it."""
         check_topic(state, self.plans.topic)
-        check_unchanged("current_state", state.has_keys, self.plans.options.current_state)
-        return state.reading.continued(self.plans.given)
+        check_unchanged("current_state", state.is_current_state, self.plans.options.current_state)
+        return continued_reading(state.reading, self.plans.given, is_provisional=state.is_provisional)
 
     def resume(
         self, state: State, table_gap: str | None, wanted: Callable[[int], range], *, checks_compaction: bool
@@ -70,14 +71,14 @@ class Feed:
         state = replace(state, reading=self.reading(state))
         needs: Needs | None = None
         if checks_compaction and not state.is_new:
-            needs = "state" if state.has_keys else "history"
+            needs = "state" if state.is_current_state else "history"
         plan = self.plans.plan(state.reading, state.position.checkpoint, needs=needs)
         state, losses = skip_losses(state, plan, table_gap, wanted)
         self.accept(losses, state)
 
         ends = {partition: min(end, wanted(partition).stop) for partition, end in ends_of(plan).items()}
-        if any(state.offsets[at] < end for at, end in ends.items()) or self.plans.given.names_formats:
-            state = replace(state, reading=with_known_formats(self.plans, state, self.bad_records))
+        if any(state.offsets[at] < end for at, end in ends.items()) or self.plans.given.formats.is_named:
+            state = with_known_formats(self.plans, state, self.bad_records)
         return Resumed(replace(state, partitioning=state.partitioning.for_record(state.record)), ends)
 
     def read_next(self, table: Table, state: State, ends: dict[int, int]) -> NextRecords:
@@ -90,7 +91,10 @@ class Feed:
         added = types_of_added_columns(state, planned.state, table.schema, found)
         if inexact or added:
             fixed = (*state.schema.fixed_columns, *inexact)
-            limited = state.with_schema(declared_types=state.schema.declared_types | added, fixed_columns=fixed)
+            limited = replace(
+                state,
+                schema=replace(state.schema, declared_types=state.schema.declared_types | added, fixed_columns=fixed),
+            )
             planned, found = self._plan_commit(table, limited, ends)
         warn_about_mixed_meanings(state, planned.state, found)
         return planned
@@ -118,7 +122,7 @@ class Feed:
         bad_rows = bad_rows_option(self.bad_records, state.reading, self.plans.given)
         records = next_records(self.plans, state, ends, bad_rows, on_data_loss(self.plans, state))
         # The columns of a table without rows are only guesses, so they must not limit the types of the first records.
-        stored = state.schema if state.reading.has_had_rows else Schema()
+        stored = Schema() if state.is_provisional else state.schema
         records = records.for_table(stored.inference, stored.fields, state.fields.names, state.fixed_fields)
         if start_offsets_of(records).topic_id != state.position.topic_id:
             raise OffsetError(f"the topic `{state.topic}` was recreated while it was read", retriable=True)

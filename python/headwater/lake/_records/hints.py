@@ -59,10 +59,14 @@ def _type_hint(problem: str, misfits: Sequence[str], state: State) -> str:
     names_value = any(f"`{name}`" in problem for name in of_values)
     schema = "the new type in `value_schema`"
     if is_about_key(problem) or (len(of_values) < len(misfits) and not names_value):
-        if state.has_keys:
+        if state.is_current_state:
             return KEY_TYPE_HINT
         schema = "the new type in `key_schema`"
-    elif of_values and state.reading.value_schema is None and (fields := _as_text(of_values, state.fields.types())):
+    elif (
+        of_values
+        and state.reading.formats.value_schema is None
+        and (fields := _as_text(of_values, state.fields.types()))
+    ):
         schema = f'`value_schema="{fields}"`'
     return f"one export with `retype=True` and {schema} changes the type of the column"
 

@@ -10,7 +10,7 @@ from headwater._sources.names import ALL_FIELDS, SOURCE_TIME
 from headwater.lake._messages import quoted
 from headwater.lake._records.columns import RecordTypes, adapts_to_records, columns_to_read
 from headwater.lake._records.plans import Plans, at_time
-from headwater.lake._state.reading import Unchosen
+from headwater.lake._state.reading import BadRows
 from headwater.lake._state.state import State
 
 
@@ -18,15 +18,15 @@ def next_records(
     plans: Plans,
     state: State,
     ends: dict[int, int],
-    bad_rows: str | Unchosen | None = "column",
+    bad_rows: BadRows = BadRows.COLUMN,
     on_data_loss: str = "warn",
 ) -> ExportPlan:
     """Returns the records from the offsets of `state` up to `ends`. By default, no bad or lost record is an error."""
-    reading = replace(state.reading, columns=tuple(columns_to_read(state)), bad_rows=bad_rows)
-    if state.schema.declared_types and reading.value_schema is None:
+    reading = state.reading.with_columns(columns_to_read(state)).with_bad_rows(bad_rows)
+    if state.schema.declared_types and reading.formats.value_schema is None:
         fields = [f"{quoted(name)} {type}" for name, type in state.schema.declared_types.items()]
-        reading = replace(reading, value_schema=", ".join([*fields, "..."]))
-    start_ms, end_ms = reading.times
+        reading = replace(reading, formats=replace(reading.formats, value_schema=", ".join([*fields, "..."])))
+    start_ms, end_ms = reading.rows.times
     start = (state.position.checkpoint, at_time(start_ms))
     end = (Offsets(ends, state.position.topic_id), at_time(end_ms))
     return plans.plan(reading, start, end, on_data_loss=on_data_loss)
@@ -35,7 +35,7 @@ def next_records(
 def with_ordering_columns(records: ExportPlan, state: State) -> ExportPlan:
     """Also selects the database's time of change events. A current state needs it to apply truncations."""
     selected = records.selection or []
-    lacks_time = state.has_keys and not {ALL_FIELDS, SOURCE_TIME} & {*selected}
+    lacks_time = state.is_current_state and not {ALL_FIELDS, SOURCE_TIME} & {*selected}
     if lacks_time and records.value_schema and SOURCE_TIME in records.value_schema.names:
         return records.select([*selected, SOURCE_TIME])
     return records

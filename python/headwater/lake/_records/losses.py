@@ -8,7 +8,8 @@ from dataclasses import replace
 from headwater._headwater import ExportPlan, Loss
 from headwater._sources.pushdown import overlap
 from headwater.lake._records.plans import Plans, start_offsets_of
-from headwater.lake._state.state import Flaw, Position, State
+from headwater.lake._state.coverage import Flaw
+from headwater.lake._state.state import Position, State
 
 
 def skip_losses(
@@ -27,7 +28,7 @@ def skip_losses(
     if any(loss.kind in ("recreated", "truncated") for loss in plan.losses):
         state = state.after_rollback()
     if state.is_new:
-        state = state.beginning_at(offsets)
+        state = replace(state, coverage=state.coverage.beginning_at(offsets))
     elif any(loss.kind != "compacted" for loss in losses):
         state = state.with_flaw(Flaw.SKIPPED_RECORDS)
     return replace(state, position=Position.of(offsets)), losses

@@ -12,6 +12,7 @@ from headwater._headwater import ExportPlan, Plan, SchemaCache, has_registry_url
 from headwater._runtime.waits import waiting
 from headwater.lake._state.reading import Reading
 from headwater.lake._state.rules import Rules
+from headwater.lake._state.run_options import engine_options, reading_of
 from headwater.lake._stores.store import SLOW_SECONDS
 
 # What compaction must not have removed: the last record of each key, or any record.
@@ -47,9 +48,10 @@ class Plans:
         has_registry = options.schema_registry is not None or (
             not is_backup(cluster) and has_registry_url(cluster, options.config)
         )
-        given = Reading.of(options, needs_registry=has_registry)
         # The options in the form that a table stores.
-        self.given: Final = replace(given, rules=Rules() if rules is None else rules, has_originals=has_originals)
+        self.given: Final = reading_of(
+            options, Rules() if rules is None else rules, needs_registry=has_registry, has_originals=has_originals
+        )
 
     def plan(
         self,
@@ -61,17 +63,16 @@ class Plans:
         needs: Needs | None = None,
     ) -> ExportPlan:
         """Plans a read with a table's stored options, and with this run's options for the rest, such as the login."""
-        uses_registry = reading.is_decoded or reading.needs_registry
+        uses_registry = reading.is_decoded or reading.formats.needs_registry
         registry = (self._schemas or self.options.schema_registry) if uses_registry else None
         run = replace(self.options, start=start, end=end, on_data_loss=on_data_loss, schema_registry=registry)
-        options = reading.applied_to(run)
         return ExportPlan(
             self.topic,
             self.cluster,
-            options,
+            engine_options(reading, run),
             needs=needs,
-            wraps_values=reading.wraps_values,
-            keeps_encodings=reading.keeps_encodings,
+            wraps_values=reading.formats.wraps_values,
+            keeps_encodings=reading.formats.keeps_encodings,
         )
 
     def bounds(self) -> ExportPlan:

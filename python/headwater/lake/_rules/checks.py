@@ -29,7 +29,7 @@ def check_columns(table: Table, after: State) -> None:
     if not after.reading.rules:
         return
     _check_applicable(after)
-    if table.state and table.state.reading.has_had_rows:
+    if table.state and not table.state.is_provisional:
         _check_no_stored_field_is_hashed(table.state, after.reading.rules)
         _check_no_stored_bad_rows(table, table.state)
     _check_no_raw_columns(after)
@@ -39,7 +39,7 @@ def check_columns(table: Table, after: State) -> None:
 
 
 def _check_applicable(state: State) -> None:
-    if state.reading.has_had_rows and not state.reading.has_fields:
+    if not state.is_provisional and not state.reading.has_fields:
         hint = "name their `value_format`, limit the rules to other topics with `TOPIC:`, or `exclude` this one"
         raise rule_error("`drop` and `hash` need values with fields, but these have none", hint)
     identity = [
@@ -47,7 +47,7 @@ def _check_applicable(state: State) -> None:
         DECODED.offset,
         DECODED.timestamp,
         ACTION,
-        *([DECODED.key] if state.has_keys else []),
+        *([DECODED.key] if state.is_current_state else []),
     ]
     if needed := [name for name in identity if state.reading.rules.removes_part_of(name)]:
         raise rule_error(f"`drop` and `hash` do not apply to `{needed[0]}`", None)
@@ -105,7 +105,7 @@ def _check_filter(state: State) -> None:
     """A table stores the text of its filter, so that must not have a value of a dropped or hashed field."""
     rules = state.reading.rules
     similar = re.compile(similar_names(rules))
-    for names, _, operand, _ in FieldFilter(state.reading.filter).conditions if state.reading.filter else ():
+    for names, _, operand, _ in FieldFilter(state.reading.rows.filter).conditions if state.reading.rows.filter else ():
         path = ".".join(filtered_field(names))
         # A filter names the fields of a change event with their envelope, so `after.email` is the column `email`.
         is_similar = any(map(similar.fullmatch, names)) and not rules.keeps(path)
@@ -120,9 +120,9 @@ def _check_filter(state: State) -> None:
 def _check_key_and_headers(state: State) -> None:
     """These often have a field in another encoding, which no comparison finds. Naming one in `columns` also counts."""
     rules = state.reading.rules
-    unnamed = {*state.fields.names} - {*(state.reading.columns or ())}
+    unnamed = {*state.fields.names} - {*(state.reading.columns.chosen or ())}
     hints = {DECODED.key: _CHOICE, DECODED.headers: "add it to `drop`, or to `keep` if the table may store it"}
-    if state.has_keys:
+    if state.is_current_state:
         hints[DECODED.key] = "the current state needs it as it is, so add it to `keep`, or export the records instead"
     for name, hint in hints.items():
         if name in unnamed and not rules.applies_to(name):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from dataclasses import replace
 
 from headwater._headwater import Inference, TableColumns
 from headwater._process.extras import require
@@ -30,7 +31,8 @@ def without_fields(state: State, paths: Collection[tuple[str, ...]]) -> State:
     schema = state.schema
     renamed = dict(zip(dict(field_names(schema.fields)), dict(field_names(schema.columns)), strict=True))
     fields = columns_without(schema.fields, [".".join(path) for path in paths])
-    return state.with_schema(
+    remaining = replace(
+        schema,
         columns=columns_without(schema.columns, [".".join(renamed[path]) for path in paths]),
         original_columns=schema.original_columns and fields,
         inference=schema.inference and schema.inference.without(list(paths)),
@@ -38,6 +40,7 @@ def without_fields(state: State, paths: Collection[tuple[str, ...]]) -> State:
         declared_types={name: type for name, type in schema.declared_types.items() if name in fields.names},
         time_types={name: type for name, type in schema.time_types.items() if name in types_by_name(fields)},
     )
+    return replace(state, schema=remaining)
 
 
 def without_dropped_fields(state: State) -> State:

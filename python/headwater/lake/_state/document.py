@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any, TypeVar
 
-from headwater.errors import StorageError
+from headwater.errors import HeadwaterError, StorageError
 
 _T = TypeVar("_T")
 
@@ -51,8 +53,21 @@ class Document:
         return None if self.is_null(name) else self.value(name, kind)
 
     def added(self, name: str, kind: type[_T]) -> _T | None:
-        """Returns a field that may be absent."""
+        """Returns a field that was added to the format later, and so may be absent."""
         return self.optional(name, kind) if name in self.fields else None
+
+    def parsed(self, name: str, parse: Callable[[str], _T]) -> _T:
+        """Returns what `parse` makes of a text field, such as the member of an enum."""
+        with self.checking(name):
+            return parse(self.value(name, str))
+
+    @contextmanager
+    def checking(self, name: str) -> Iterator[None]:
+        """Reports a field as damaged if the block fails to convert it."""
+        try:
+            yield
+        except (HeadwaterError, ValueError):
+            raise self.invalid(name) from None
 
     def array(self, name: str, kind: type[_T]) -> tuple[_T, ...]:
         return tuple(self._checked(name, item, kind) for item in self.value(name, list))

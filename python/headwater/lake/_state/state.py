@@ -6,24 +6,19 @@ Each group writes and reads its JSON by hand, so that renaming something in Pyth
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
-from datetime import date
-from enum import Enum
-from typing import Any, TypeVar
+from typing import Any
 
 from headwater._clients.types import Offsets
 from headwater._headwater import Inference, TableColumns
 from headwater._sources.names import RecordColumns
 from headwater._sources.order import Truncation
-from headwater.errors import HeadwaterError
-from headwater.lake._state.dead_letters import Span, covering
+from headwater.lake._state.coverage import Coverage, Flaw
 from headwater.lake._state.document import Document, JsonObject, to_text
 from headwater.lake._state.earlier_formats import in_format
-from headwater.lake._state.partitioning import Days, Folder, Partitioning, folder_name, free_folder_column
+from headwater.lake._state.partitioning import Folder, Partitioning, folder_name, free_folder_column
 from headwater.lake._state.reading import Reading
-
-_T = TypeVar("_T")
 
 # Increased by every change that an earlier version would misread, or drop when it stores the state again.
 # `earlier_formats.py` then needs a conversion from the previous one.
@@ -72,11 +67,15 @@ class Position:
 
 @dataclass(frozen=True)
 class Schema:
-    """The columns of a table, and what decides how they may change."""
+    """The columns of a table, and what decides how they may change.
+
+    A *field* has the name that it has in the records, and a *column* the name that it has in the table. They differ if
+    readers of the table would confuse two names, such as `id` and `ID`.
+    """
 
     # Without the columns that are added for folders.
     columns: TableColumns = field(default_factory=TableColumns)
-    # `fields`, if they differ from `columns`.
+    # The same under the names of their fields; None if all names are equal.
     original_columns: TableColumns | None = None
     # What inference has seen so far.
     inference: Inference | None = None
@@ -93,7 +92,7 @@ class Schema:
 
     @property
     def fields(self) -> TableColumns:
-        """The columns under the names that they have in a scan, which may differ only in case."""
+        """The columns under the names that they have in the records and in a scan."""
         return self.original_columns or self.columns
 
     @property
@@ -128,21 +127,13 @@ class Schema:
 
     @staticmethod
     def from_json(stored: Document) -> Schema:
-        def parsed(name: str, parse: Callable[[str], _T], text: str) -> _T:
-            try:
-                return parse(text)
-            except (HeadwaterError, ValueError):
-                raise stored.invalid(name) from None
-
-        original_columns = None
-        if not stored.is_null("fields"):
-            original_columns = parsed("fields", TableColumns, stored.value("fields", str))
         inference = None
         if not stored.is_null("inferred"):
-            inference = parsed("inferred", Inference, to_text(stored.group("inferred").fields))
+            with stored.checking("inferred"):
+                inference = Inference(to_text(stored.group("inferred").fields))
         return Schema(
-            columns=parsed("columns", TableColumns, stored.value("columns", str)),
-            original_columns=original_columns,
+            columns=stored.parsed("columns", TableColumns),
+            original_columns=None if stored.is_null("fields") else stored.parsed("fields", TableColumns),
             inference=inference,
             record_type=stored.optional("record_type", str),
             fixed_columns=stored.array("fixed", str),
@@ -152,30 +143,13 @@ class Schema:
         )
 
 
-class Flaw(Enum):
-    """A way in which the rows of a table differ from its topic. A scan with `lake=` reports it."""
-
-    # Rows have expired or were erased, or their files were deleted. `State.deleted_days` says where.
-    DELETED_ROWS = "deleted_rows"
-    # The table has continued after a loss. Without `State.first_offsets`, it may only have begun late.
-    SKIPPED_RECORDS = "skipped_records"
-    # The topic was recreated or truncated, so older rows can have the same or higher offsets than newer ones.
-    REPEATED_OFFSETS = "repeated_offsets"
-    # A row has null for a value that cannot be decoded, or does not fit its column.
-    BAD_ROWS = "bad_rows"
-    # Records went to the dead letters instead of the table. The user has asked for that, so only a copy reports it.
-    DEAD_LETTERS = "dead_letters"
-    # A `variant` has a string such as "80", which the files cannot tell from another value.
-    LOOKALIKES = "ambiguous_strings"
-
-
 @dataclass(frozen=True)
 class Current:
-    """What a table with the current state needs to apply the next changes."""
+    """What a current-state table needs to apply the next changes."""
 
-    # The last one of each partition. Older rows may still follow in other partitions.
+    # The last truncation of the source table in each partition. Older rows may still follow in other partitions.
     truncations: tuple[Truncation, ...] = ()
-    # See `Changes.has_key_schemas`.
+    # Whether a zero byte at the start of a key begins a schema id; None until a key has such a byte.
     has_key_schemas: bool | None = None
 
     def to_json(self) -> JsonObject:
@@ -208,17 +182,14 @@ class State:
     reading: Reading
     partitioning: Partitioning
     schema: Schema = field(default_factory=Schema)
-    flaws: frozenset[Flaw] = frozenset()
+    coverage: Coverage = field(default_factory=Coverage)
     # None if the table has all records, and not only the last row of each key.
     current: Current | None = None
-    # Where the table begins in the partitions in which that is not 0. None if an earlier format has not stored it.
-    first_offsets: dict[int, int] | None = field(default_factory=dict)
     # The group with which the table has last held the retention of its topic.
     group: str | None = None
-    # Where the dead letters were. With `Flaw.DEAD_LETTERS` but no span, they may have been anywhere.
-    dead_letters: tuple[Span, ...] = ()
-    # The days of the folders from which rows were deleted. With `Flaw.DELETED_ROWS`, None means any folder.
-    deleted_days: Days | None = None
+    # Whether the formats and the columns are only guesses, because there was no record to take them from. The first
+    # records replace them. After that, the formats stay, and the columns only widen.
+    is_provisional: bool = False
 
     @property
     def offsets(self) -> dict[int, int]:
@@ -242,8 +213,8 @@ class State:
         return not self.columns.names
 
     @property
-    def has_keys(self) -> bool:
-        """Whether the table keeps only the last row of each key. A record without a key is then bad."""
+    def is_current_state(self) -> bool:
+        """Whether the table keeps only the last row of each key, instead of a row for each record."""
         return self.current is not None
 
     @property
@@ -277,35 +248,14 @@ class State:
         """Returns the path of a folder with a final slash; nothing if the table is not partitioned."""
         return "".join(f"{name}/" for name in map(folder_name, self.folder_columns, folder))
 
-    def with_schema(self, **changes: Any) -> State:
-        return replace(self, schema=replace(self.schema, **changes))
-
-    def with_reading(self, **changes: Any) -> State:
-        return replace(self, reading=replace(self.reading, **changes))
-
-    def beginning_at(self, offsets: Mapping[int, int]) -> State:
-        return replace(self, first_offsets={at: offset for at, offset in sorted(offsets.items()) if offset})
-
     def with_flaw(self, flaw: Flaw) -> State:
-        return replace(self, flaws=self.flaws | {flaw})
-
-    def with_deleted_rows(self, days: Days | None) -> State:
-        """Records that rows of these days were deleted. None stands for any day."""
-        if days and Flaw.DELETED_ROWS in self.flaws:
-            earlier = self.deleted_days
-            days = earlier and Days(min(earlier.first, days.first), max(earlier.last, days.last))
-        return replace(self.with_flaw(Flaw.DELETED_ROWS), deleted_days=days)
+        return replace(self, coverage=self.coverage.with_flaw(flaw))
 
     def with_deleted_rows_in(self, folders: Iterable[Folder]) -> State:
-        state = self
+        coverage = self.coverage
         for folder in set(folders):
-            state = state.with_deleted_rows(self.partitioning.days_of(folder))
-        return state
-
-    def with_dead_letters(self, spans: Collection[Span]) -> State:
-        if not spans or (Flaw.DEAD_LETTERS in self.flaws and not self.dead_letters):
-            return self
-        return replace(self.with_flaw(Flaw.DEAD_LETTERS), dead_letters=covering([*self.dead_letters, *spans]))
+            coverage = coverage.with_deleted_rows(self.partitioning.days_of(folder))
+        return replace(self, coverage=coverage)
 
     def after_rollback(self) -> State:
         """Returns the state from which a table continues after its topic was truncated or recreated."""
@@ -338,49 +288,36 @@ class State:
         return State.from_json(Document.parse(text, "state"))
 
     def to_json(self) -> JsonObject:
-        added = {
+        coverage = self.coverage
+        optional = {
             "group": self.group,
-            "dead_letters": [span.to_json() for span in self.dead_letters],
-            "deleted_days": [day.isoformat() for day in self.deleted_days or ()],
+            "dead_letters": [span.to_json() for span in coverage.dead_letters],
+            "deleted_days": [day.isoformat() for day in coverage.deleted_days or ()],
         }
         return {
             "version": FORMAT_VERSION,
             "topic": self.topic,
             "position": self.position.to_json(),
-            "first_offsets": self.first_offsets,
-            "reading": self.reading.to_json(),
+            "first_offsets": coverage.first_offsets,
+            "reading": self.reading.to_json(is_provisional=self.is_provisional),
             "schema": self.schema.to_json(),
             "partitioning": self.partitioning.to_json(),
-            "flaws": sorted(flaw.value for flaw in self.flaws),
+            "flaws": sorted(flaw.value for flaw in coverage.flaws),
             "current_state": self.current.to_json() if self.current else None,
-        } | {name: value for name, value in added.items() if value}
+        } | {name: value for name, value in optional.items() if value}
 
     @staticmethod
     def from_json(stored: Document) -> State:
         stored = in_format(stored, FORMAT_VERSION)
-        try:
-            flaws = frozenset(map(Flaw, stored.array("flaws", str)))
-        except ValueError:
-            raise stored.invalid("flaws") from None
-        dead_letters = stored.groups("dead_letters") if "dead_letters" in stored.fields else []
+        reading = stored.group("reading")
         return State(
             topic=stored.value("topic", str),
             position=Position.from_json(stored.group("position")),
-            reading=Reading.from_json(stored.group("reading")),
+            reading=Reading.from_json(reading),
             schema=Schema.from_json(stored.group("schema")),
             partitioning=Partitioning.from_json(stored.group("partitioning")),
-            flaws=flaws,
+            coverage=Coverage.from_json(stored),
             current=None if stored.is_null("current_state") else Current.from_json(stored.group("current_state")),
-            first_offsets=None if stored.is_null("first_offsets") else stored.by_partition("first_offsets", int),
             group=stored.added("group", str),
-            dead_letters=tuple(map(Span.from_json, dead_letters)),
-            deleted_days=_days_from_json(stored, "deleted_days") if "deleted_days" in stored.fields else None,
+            is_provisional=reading.value("provisional", bool),
         )
-
-
-def _days_from_json(stored: Document, name: str) -> Days:
-    try:
-        first, last = map(date.fromisoformat, stored.array(name, str))
-    except ValueError:
-        raise stored.invalid(name) from None
-    return Days(first, last)

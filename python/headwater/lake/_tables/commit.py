@@ -12,9 +12,10 @@ from itertools import chain
 from headwater._headwater import TableRows
 from headwater.errors import HeadwaterError, MisuseError, StorageError
 from headwater.lake._errors import ConflictError
+from headwater.lake._state.coverage import Flaw
 from headwater.lake._state.dead_letters import Span
 from headwater.lake._state.partitioning import Days
-from headwater.lake._state.state import Flaw, State
+from headwater.lake._state.state import State
 from headwater.lake._stores.scratch import Scratch, scratch_directory
 from headwater.lake._tables.file_writer import Encoding, FileWriter, by_place
 from headwater.lake._tables.files import DataFile, NewFile, Place, replaced_files
@@ -69,13 +70,13 @@ class Commit:
         self.expired_rows = 0
         self.bad_rows = 0
         self._dead_letters: tuple[Span, ...] = ()
-        self._has_lookalikes = Flaw.LOOKALIKES in state.flaws
+        self._has_ambiguous_strings = Flaw.AMBIGUOUS_STRINGS in state.coverage.flaws
         self._first_day = first_day
         self._table = table
         self._state = state
         self._scratch = scratch
         self._encoding = encoding
-        self._transaction = table.begin(state, deletes_replaced=state.has_keys)
+        self._transaction = table.begin(state, deletes_replaced=state.is_current_state)
         self._columns = self._transaction.columns.with_plain_types()
         self._file_columns = self._transaction.file_columns.with_plain_types()
 
@@ -109,7 +110,7 @@ class Commit:
     def rebase(self, state: State) -> None:
         """Continues with the version that the table has loaded since. It must have the same columns."""
         self._state = state
-        self._transaction = self._table.begin(state, deletes_replaced=state.has_keys)
+        self._transaction = self._table.begin(state, deletes_replaced=state.is_current_state)
 
     def finish(self) -> None:
         """Commits the files that were written."""
@@ -139,16 +140,15 @@ class Commit:
             self._table.storage.delete(uploads, keeping=self._table.entries())
 
     def state_to_store(self) -> State:
-        """Returns the state with the flaws of the new rows."""
-        state = self._state
+        """Returns the state whose coverage includes what has happened to the new rows."""
+        coverage = self._state.coverage.with_dead_letters(self._dead_letters)
         if self.expired_rows:
-            state = state.with_deleted_rows(Days(date.min, self._first_day - timedelta(days=1)))
+            coverage = coverage.with_deleted_rows(Days(date.min, self._first_day - timedelta(days=1)))
         if self.bad_rows:
-            state = state.with_flaw(Flaw.BAD_ROWS)
-        state = state.with_dead_letters(self._dead_letters)
-        if self._has_lookalikes:
-            state = state.with_flaw(Flaw.LOOKALIKES)
-        return state
+            coverage = coverage.with_flaw(Flaw.BAD_ROWS)
+        if self._has_ambiguous_strings:
+            coverage = coverage.with_flaw(Flaw.AMBIGUOUS_STRINGS)
+        return replace(self._state, coverage=coverage)
 
     def _unexpired(self, batches: Iterable[TableRows]) -> Iterator[TableRows]:
         """Counts new rows, and yields those that have not expired, with the columns for their folders."""
@@ -159,7 +159,7 @@ class Commit:
                 kept = rows.since(level.source, (level.start_of_period(self._first_day) - EPOCH).days)
                 self.expired_rows += len(rows) - len(kept)
             self.bad_rows += kept.count_bad()
-            self._has_lookalikes = self._has_lookalikes or kept.has_lookalikes()
+            self._has_ambiguous_strings = self._has_ambiguous_strings or kept.has_lookalikes()
             if kept:
                 yield for_table(kept, self._state, self._columns)
 

@@ -19,7 +19,7 @@ from headwater.lake._state.partitioning import (
     is_time,
     value_text,
 )
-from headwater.lake._state.reading import Unchosen
+from headwater.lake._state.reading import BadRows
 from headwater.lake._state.state import State
 from headwater.lake._tables.table import EPOCH, Table
 
@@ -95,7 +95,7 @@ def check_has_times(state: State, folders: Sequence[Folder]) -> None:
 def check_empty_text(state: State, column: str) -> None:
     """Raises a `MisuseError` for empty text in a folder, unless the table stores null for values that do not fit."""
     problem = f"a folder cannot hold empty text, so other readers get null for it in `{column}`"
-    if state.reading.bad_rows in (Unchosen.BAD_ROWS, "fail"):
+    if state.reading.rows.bad_rows in (BadRows.UNDECODABLE, BadRows.FAIL):
         raise MisuseError(
             problem,
             hint='`bad_rows="column"` accepts this; a new table with `format="iceberg"` keeps the difference',

@@ -49,8 +49,8 @@ class TableSchema:
     # None if the table does not exist.
     state: State | None = None
 
-    def adapted(self, state: State) -> State:
-        """Returns a state with the names that the table already has for its new columns."""
+    def with_names_and_partitioning(self, state: State) -> State:
+        """Returns the state with the spelling and the partitioning that the table already has for its columns."""
         return state
 
     def declared_types(self, state: State) -> dict[str, str]:

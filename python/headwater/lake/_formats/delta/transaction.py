@@ -150,7 +150,7 @@ class DeltaTransaction(Transaction):
         # deltalake skips a file that lacks the bounds of a column for which it expects them.
         defaults = {STATISTICS_PROPERTY: columns} if columns else {"delta.dataSkippingNumIndexedCols": "0"}
         # Name no columns for statistics yet, because the first records can still drop them.
-        if not state.reading.has_had_rows:
+        if state.is_provisional:
             defaults = {}
         if self._deletes_replaced:
             defaults["delta.deletedFileRetentionDuration"] = f"interval {KEPT_SECONDS} seconds"

@@ -150,7 +150,7 @@ class IcebergTransaction(Transaction):
 
     def _write_snapshots(self, base: PyIcebergTable, steps: Sequence[_Step]) -> Updates:
         before = self._version.schema.state
-        has_new_ids = bool(self._change.retyped and before and before.reading.has_had_rows)
+        has_new_ids = bool(self._change.retyped and before and not before.is_provisional)
         retypings = self._version.retypings + has_new_ids
         rows = count_rows(base)
         head = base.current_snapshot()

@@ -31,9 +31,9 @@ _LACKS_SOURCE = Restriction("it is partitioned by a column that was dropped, so 
 
 
 class IcebergSchema(SharedSchema):
-    def adapted(self, state: State) -> State:
+    def with_names_and_partitioning(self, state: State) -> State:
         # Iceberg finds fields by their paths with dots.
-        return with_distinct_paths(super().adapted(state), self.columns)
+        return with_distinct_paths(super().with_names_and_partitioning(state), self.columns)
 
 
 @dataclass(frozen=True)
@@ -51,9 +51,9 @@ def read_version(name: str, table: PyIcebergTable | None) -> Version:
     if table is None:
         return Version(None, IcebergSchema.of(name))
 
-    def schema(state: State | None, *, has_commit: bool = True) -> IcebergSchema:
+    def schema(state: State | None) -> IcebergSchema:
         fields = partition_fields(table.spec(), table.schema())
-        return IcebergSchema.of(name, table.schema().as_arrow(), fields, state, has_commit=has_commit)
+        return IcebergSchema.of(name, table.schema().as_arrow(), fields, state)
 
     snapshots = history(table.metadata, table.current_snapshot())
     positions = (snapshot.summary[POSITION_PROPERTY] for snapshot in snapshots if snapshot.summary)
@@ -61,7 +61,8 @@ def read_version(name: str, table: PyIcebergTable | None) -> Version:
     in_history = next(filter(None, positions), None)
     if not (in_history or POSITION_PROPERTY in table.properties or count_rows(table)):
         planned = table.properties.get(STATE_PROPERTY)
-        return Version(table, schema(None if planned is None else State.from_text(planned), has_commit=False))
+        planned_state = None if planned is None else State.from_text(planned)
+        return Version(table, replace(schema(None), planned_state=planned_state))
     properties = _own_properties(name, table)
     state = State.from_text(properties[STATE_PROPERTY])
     last = Document.parse(properties[POSITION_PROPERTY], "position")

@@ -19,7 +19,7 @@ from headwater.lake._tables.table import TableSchema
 
 
 class DirectorySchema(TableSchema):
-    def adapted(self, state: State) -> State:
+    def with_names_and_partitioning(self, state: State) -> State:
         if self.state:
             return state
         # DuckDB and Spark read the folders of a boolean as text. So these get a copy, and the files keep the field.

@@ -33,13 +33,19 @@ from headwater.lake._tables.table import TableSchema
 
 @dataclass(frozen=True, kw_only=True)
 class SharedSchema(TableSchema):
+    """The columns and the partitioning in the metadata of a table, with the state that an export has stored there.
+
+                                                     `state`   `planned_state`
+    no export has touched the table, if it exists    None      None
+    an export has created it, but not committed      None      what its first commit was to store
+    an export has committed                          stored    None
+    """
+
     # The name of the table, for messages.
     name: str
     columns: pa.Schema
     partitioning: TablePartitioning
-    # The state whose columns the export has added to the table: None if it has not touched the table, the planned one
-    # if it has only created the table (`state` is still None), and `state` after the first commit.
-    applied_state: State | None
+    planned_state: State | None = None
 
     @classmethod
     def of(
@@ -48,16 +54,21 @@ class SharedSchema(TableSchema):
         columns: Iterable[pa.Field] = (),
         partition_fields: Sequence[PartitionField] = (),
         state: State | None = None,
-        *,
-        has_commit: bool = True,
     ) -> Self:
-        """Takes what the metadata of a table has. In a catalog, it can have a state before the first commit."""
+        """Takes the metadata of a table, and the state of its last commit."""
         # From a schema instead of a list, pyarrow 18 would drop the ids inside maps.
         table_columns = pa.schema(list(columns))
-        committed = _after_foreign_changes(state, table_columns) if state and has_commit else None
-        partitioning = TablePartitioning(table_columns, partition_fields)
-        applied = committed or state
-        return cls(state=committed, name=name, columns=table_columns, partitioning=partitioning, applied_state=applied)
+        return cls(
+            state=_after_foreign_changes(state, table_columns) if state else None,
+            name=name,
+            columns=table_columns,
+            partitioning=TablePartitioning(table_columns, partition_fields),
+        )
+
+    @property
+    def _exported_state(self) -> State | None:
+        """The state whose columns an export has added to the table. Its other columns are those of other programs."""
+        return self.state or self.planned_state
 
     def has_other_type(self, column: str) -> bool:
         if self.state is None or column not in self.state.columns.names:
@@ -68,7 +79,7 @@ class SharedSchema(TableSchema):
     def column_names(self) -> list[str]:
         return list(self.columns.names)
 
-    def adapted(self, state: State) -> State:
+    def with_names_and_partitioning(self, state: State) -> State:
         names = {name.lower() for name in state.columns.names}
         absent = [name for name in state.schema.lost_columns if name not in self.columns.names]
         if lost := [name for name in absent if name.lower() in names]:
@@ -79,7 +90,7 @@ class SharedSchema(TableSchema):
 
     def _with_partitioning(self, state: State) -> State:
         """Fits the `partition_by` of a first commit into the partitioning that the table already has."""
-        planned = self.applied_state.partitioning if self.applied_state else None
+        planned = self.planned_state.partitioning if self.planned_state else None
         if planned and planned.levels and str(planned) != str(state.partitioning):
             raise MisuseError(
                 f"an unfinished export has partitioned the table `{self.name}` by `{planned}`",
@@ -98,7 +109,8 @@ class SharedSchema(TableSchema):
         return replace(state, partitioning=replace(state.partitioning, levels=tuple(levels)))
 
     def declared_types(self, state: State) -> dict[str, str]:
-        known = self.applied_state.columns.names if self.applied_state else []
+        exported = self._exported_state
+        known = exported.columns.names if exported else []
         return _declared_types(state.schema, self.columns, {*state.columns.names} - {*known})
 
     def retyped(self, state: State) -> list[str]:
@@ -116,7 +128,8 @@ class SharedSchema(TableSchema):
             # A table that is partitioned by `day(time)` needs no column for the day.
             unneeded = set(state.partitioning.added_columns) - set(self.columns.names)
             columns = pa.schema([each for each in columns if each.name not in unneeded])
-        previous = table_schema(self.applied_state) if self.applied_state else pa.schema([])
+        exported = self._exported_state
+        previous = table_schema(exported) if exported else pa.schema([])
         fitter = TypeFitter(self.name, has_commit=self.state is not None)
         fitted = fitter.fit((), pa.struct(columns), pa.struct(previous), pa.struct(self.columns))
         sources = {each.source for each in self.partitioning.fields}
@@ -192,4 +205,4 @@ def with_names(state: State, named: pa.DataType) -> State:
     if named == record_type(state):
         return state
     columns = state.fields.distinct(TableColumns(pa.schema(list(named))))
-    return state.with_schema(columns=columns, original_columns=state.fields)
+    return replace(state, schema=replace(state.schema, columns=columns, original_columns=state.fields))

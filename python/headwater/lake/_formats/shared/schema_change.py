@@ -122,7 +122,7 @@ class TypeFitter:
                 retyped |= child.retyped
                 dropped |= child.dropped
             elif name in previous and path and self.has_commit:
-                # `SharedSchema.adapted` reports a whole column.
+                # `SharedSchema.with_names_and_partitioning` reports a whole column.
                 raise lost_column_error(self.table_name, (*path, name))
         return FittedType(with_children(export_type, fields), retyped, dropped)
 
