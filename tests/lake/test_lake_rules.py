@@ -408,6 +408,15 @@ PHONE = "+47 555 01 234"
         ([{"phone": PHONE, "contact": contact} for contact in [*["none"] * 50, PHONE]], "phone", "contact"),
         ([{"customer": 500 + n % 20, "ref": 500 + n % 20 if n else 0} for n in range(60)], "customer", "ref"),
         ([{"born": f"19{n}-05-17", "day": f"19{n}-05-17"} for n in range(50, 70)], "born", "day"),
+        ([{"phone": PHONE, "note": note} for note in ("none", f"call {PHONE} 2 times")], "phone", "note"),
+        ([{"phone": PHONE, "notes": [{"text": "tel(47)555-01234."}]}], "phone", "notes.text"),
+        ([{"phone": PHONE, "contact": 4755501234}], "phone", "contact"),
+        ([{"name": "Åse Lee", "city": "Oslo", "note": "for “ÅSE LEE”"}], "name", "note"),
+        ([{"name": "Åse Lee", "url": "https://example.com/?a=1&q=%C3%85se+Lee"}], "name", "url"),
+        ([{"name": "Åse Lee", "body": json.dumps({"text": "Dear\nÅse Lee"})}], "name", "body"),
+        ([{"id": 48151623, "url": "/users/48151623.png"}], "id", "url"),
+        ([{"phone": PHONE, "extra": extra} for extra in (1, {"a": [f"or {PHONE}"]})], "phone", "extra"),
+        ([{"phones": [f"{PHONE}{n}" for n in range(200)], "note": f"call {PHONE}150"}], "phones", "note"),
     ],
 )
 def test_a_copy_under_another_name_stops_the_table(
@@ -433,10 +442,11 @@ def test_dropping_a_stored_field_stops_at_its_stored_copy(local: Lake) -> None:
 
 
 @pytest.mark.parametrize("schema", [None, "phone string, sms map<string, boolean>"])
-def test_a_json_key_that_repeats_a_dropped_field_stops_the_table(directory: Lake, schema: str | None) -> None:
+@pytest.mark.parametrize("key", [PHONE, "tel:4755501234"])
+def test_a_json_key_that_repeats_a_dropped_field_stops_the_table(directory: Lake, schema: str | None, key: str) -> None:
     directory.send([{"phone": "+47 555 99 876"}])
     directory.export(drop="phone", value_schema=schema)
-    directory.send([{"phone": PHONE, "sms": {PHONE: True}}])
+    directory.send([{"phone": PHONE, "sms": {key: True}}])
     with pytest.raises(MisuseError, match=r"`sms` .*a dropped or hashed field"):
         directory.export()
     assert PHONE.encode() not in stored_bytes(directory.to)
@@ -486,6 +496,34 @@ def test_values_that_are_equal_by_chance_are_no_copy(directory: Lake) -> None:
     ]
     directory.send(records)
     assert directory.export(drop=["phone", *(f"a_{name}" for name in values)]).records == len(records)
+
+
+def test_a_part_of_a_longer_word_or_number_is_no_copy(directory: Lake) -> None:
+    pairs = [
+        ("Ann Lee", "Joann Lee and Ann Leeds"),
+        ("4815162", "order 94815162, 48151623 or 48151.62"),
+        ("4815162", "at 59.4815162, trace 0af4815162bc93de"),
+        ("10.2.1.13", "10.2.11.3 or 10.2.1.134"),
+        ("1000000", "over 1000000 sold"),
+        ("2026-01-23", "sent 2026-01-23 at noon"),
+        ("pending", "still pending"),
+    ]
+    directory.send([{"private": private, "note": note} for private, note in pairs])
+    directory.send([{"private": "Ann Lee", "words": ["to be Ann", "Lee or not"]}])
+    assert directory.export(drop="private").records == len(pairs) + 1
+
+
+def test_a_file_name_with_an_at_sign_is_no_address(directory: Lake) -> None:
+    names = ["logo@2x.png", "a/logo@1.5x-dark.min.webp", "npm/vue@3.4.0/vue.js", "example.com/@shop/index.html"]
+    directory.send([{"email": EMAIL, "file": name, "sizes": json.dumps({name: 1}), "logo@3x.png": 1} for name in names])
+    assert directory.export(drop="email").records == len(names)
+
+
+@pytest.mark.parametrize("domain", ["163.com", "3m.com", "1x.com", "2xl.shop", "x.io", "bücher.example.png"])
+def test_an_address_with_an_unusual_domain(directory: Lake, domain: str) -> None:
+    directory.send([{"email": EMAIL, "note": f"from bob@{domain}"}])
+    with pytest.raises(MisuseError, match="also have email addresses in `note`"):
+        directory.export(drop="email")
 
 
 def test_a_filter_may_test_whether_a_dropped_field_is_set(directory: Lake) -> None:

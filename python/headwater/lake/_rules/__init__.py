@@ -4,7 +4,7 @@
 
     checks     its columns and options: could one reveal a removed field?    stops the commit
     bad_rows   each record: can the rules be applied to it?                  a bad record
-    copies     each remaining field: does it repeat a removed one?           stops the commit
+    copies     each remaining field: does it contain a removed one?          stops the commit
     masking    drops and hashes, with `hashes.py`                            the rows of the table
 
 A query with `lake=` stores nothing, and only needs `masking`. `schema.py` applies the rules to the stored columns.

@@ -1,13 +1,13 @@
 """Stops a commit if a field without a rule has the values of a dropped or hashed field.
 
-A value is *repeated* if a removed field of the same record has it too. Small numbers, dates and common words are often
-repeated by chance, so a field only counts as a copy if one repeated value is distinctive, or most of many are repeated.
+One distinctive value makes a field a copy, anywhere in a text of the same record; see `contained.py`. Small numbers,
+dates and common words are often equal by chance, so they only count if they are whole values, and most of many.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
+from itertools import chain
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -15,15 +15,12 @@ import pyarrow.compute as pc
 from headwater._headwater import TableRows
 from headwater._sources.names import DECODED
 from headwater.lake._rules.checks import rule_error
+from headwater.lake._rules.contained import LENGTH_MIN, MARK, PREFIX_BYTES, ValueIndex, contains_any, is_distinctive
 from headwater.lake._rules.fields import Field, walk
 from headwater.lake._rules.hashes import as_bytes, has_one_spelling
 from headwater.lake._state.rules import ADDRESS, field_names, field_paths
 from headwater.lake._state.state import State
 
-# At least 7 characters with a digit, a space or an `@`, and no date. It fits phone numbers, full names and long ids.
-_DISTINCTIVE = re.compile(rb"(?!\d{4}-\d\d-\d\d)(?=.*[\d @]).{7}", re.DOTALL)
-# Round numbers, such as 1250000, have fewer different characters.
-_CHARACTERS_MIN = 5
 # A field of short values, such as ids, is a copy if this many distinct ones are repeated, and over two thirds of all.
 _VALUES_MIN = 10
 
@@ -36,24 +33,28 @@ def check_no_copies(rows: TableRows, state: State) -> None:
     stored = field_paths(state.fields) - {*DECODED}
     unruled = [field for field in fields if field.path in stored and not rules.applies_to(field.path)]
     private = _comparable([field for field in fields if rules.removes(field.path)])
+    searched = [_where(field, _may_be_distinctive(field.values)) for field in private]
     # Before the other errors, which would quote such a name.
-    _check_names(private, state)
-    # An email address needs no comparison, so it is also found in another record, or inside a text.
+    _check_names(searched, state)
+    # An email address needs no comparison, so it is also found in another record.
     has_mail_rule = any("mail" in rule.casefold() for rule in rules.paths)
     if has_mail_rule and (with_address := next(filter(_has_address, unruled), None)):
         raise rule_error(f"the records also have email addresses in `{with_address.path}`")
     map_keys = [field.entries()[0] for field in unruled if pa.types.is_map(field.values.type)]
-    if (path := next(_copies(private, _comparable(unruled + map_keys)), None)) is not None:
+    others = _comparable(unruled + map_keys)
+    for path in chain(_containing(searched, others), _mostly_equal(private, others)):
         raise rule_error(f"`{path}` repeats a dropped or hashed field of its record")
 
 
 def _check_names(private: list[Field], state: State) -> None:
-    """A JSON key becomes the name of a field, so it must not be a removed value either."""
-    for names, _ in field_names(state.fields):
-        name = names[-1].encode()
-        if not _is_distinctive(name) or state.reading.rules.applies_to(".".join(names)):
-            continue
-        if any(pc.equal(field.values, name).true_count for field in private):
+    """A JSON key becomes the name of a field, so it must not have a removed value either."""
+    paths = [names for names, _ in field_names(state.fields) if is_distinctive(names[-1].encode())]
+    paths = [names for names in paths if not state.reading.rules.applies_to(".".join(names))]
+    if not paths:
+        return
+    values = ValueIndex(value for field in private for value in field.values.unique().to_pylist())
+    for names in paths:
+        if values.is_any_in(names[-1].encode()):
             problem = "has a JSON key that repeats a dropped or hashed field"
             if parent := ".".join(names[:-1]):
                 raise rule_error(f"`{parent}` {problem}")
@@ -80,8 +81,44 @@ def _comparable(fields: list[Field]) -> list[Field]:
     return spelled
 
 
-def _copies(removed: list[Field], others: list[Field]) -> Iterator[str]:
-    """Yields the paths of the copies. Each value costs one lookup, however many fields are removed."""
+def _where(field: Field, mask: pa.Array) -> Field:
+    return Field(field.path, field.values.filter(mask), field.rows.filter(mask))
+
+
+def _may_be_distinctive(values: pa.Array) -> pa.Array:
+    return pc.and_(pc.greater_equal(pc.binary_length(values), LENGTH_MIN), pc.match_substring_regex(values, MARK))
+
+
+def _containing(removed: list[Field], others: list[Field]) -> Iterator[str]:
+    """Yields the paths of the fields in which a text has a distinctive value that is removed from its record."""
+    if not (others and any(len(field.values) for field in removed)):
+        return
+    others = [_where(field, pc.greater_equal(pc.binary_length(field.values), PREFIX_BYTES)) for field in others]
+    rows, lists = _by_row(removed)
+    values_by_row = dict(zip(rows, lists.to_pylist(), strict=True))
+    # All texts of a record are searched at once.
+    rows, lists = _by_row(others)
+    for row, text in zip(rows, _joined(lists), strict=True):
+        if (values := values_by_row.get(row)) and contains_any(text, values):
+            index = ValueIndex(values)
+            for field in others:
+                if any(map(index.is_any_in, field.values.filter(pc.equal(field.rows, row)).to_pylist())):
+                    yield field.path
+
+
+def _by_row(fields: list[Field]) -> tuple[list[int], pa.ChunkedArray]:
+    """Returns the rows that have values, and the list of the values of each."""
+    table = pa.concat_tables(pa.table({"row": field.rows, "value": field.values}) for field in fields)
+    grouped = table.group_by("row", use_threads=False).aggregate([("value", "list")])
+    return grouped["row"].to_pylist(), grouped["value_list"]
+
+
+def _joined(lists: pa.ChunkedArray) -> list[bytes]:
+    return pc.binary_join(lists, pa.scalar(b"\0")).to_pylist()  # type: ignore[no-any-return]
+
+
+def _mostly_equal(removed: list[Field], others: list[Field]) -> Iterator[str]:
+    """Yields the paths of the fields whose values mostly equal removed ones. Each value costs one lookup."""
     if not (removed and others):
         return
     private = pa.chunked_array([field.values for field in removed]).unique()
@@ -105,10 +142,4 @@ def _copies(removed: list[Field], others: list[Field]) -> Iterator[str]:
 
 def _is_copy(values: pa.Array, is_repeated: pa.BooleanArray) -> bool:
     repeated = values.filter(is_repeated).unique()
-    if len(repeated) >= _VALUES_MIN and len(repeated) > 2 * len(values.filter(pc.invert(is_repeated)).unique()):
-        return True
-    return any(map(_is_distinctive, repeated.to_pylist()))
-
-
-def _is_distinctive(value: bytes) -> bool:
-    return bool(_DISTINCTIVE.match(value)) and len(set(value)) >= _CHARACTERS_MIN
+    return len(repeated) >= _VALUES_MIN and len(repeated) > 2 * len(values.filter(pc.invert(is_repeated)).unique())

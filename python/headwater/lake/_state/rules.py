@@ -15,8 +15,13 @@ from headwater.lake._state.document import Document, JsonObject
 SECRET_VARIABLE = "HEADWATER_HASH_SECRET"
 # Whoever guesses the secret can test whether a table has a given value.
 SECRET_LENGTH_MIN = 16
+_IN_NAME = r"""[^\s"'`@\\]"""
+_IN_DOMAIN = r"""[^\s"'`@\\/:,]"""
+# Any start but the scale of an image, as in `logo@2x.png` or `logo@1.5x.png`. Arrow's expressions cannot look ahead.
+_DOMAIN_START = r"""(?:[^\s"'`@\\/:,\d]|\d[^\s"'`@\\/:,xX.]|\d[xX][A-Za-z\d])"""
+_DOMAIN = rf"(?:{_DOMAIN_START}{_IN_DOMAIN}*\.[A-Za-z]{{2,}}|\d[xX]?(?:\.(?:com|net|org|[a-z]{{2}}))+\b)"
 # An email address identifies a person wherever it stands, also as the name of a field.
-ADDRESS = re.compile(r"""[^\s"'`@\\]+@[^\s"'`@\\]+\.[A-Za-z]{2,}""")
+ADDRESS = re.compile(rf"{_IN_NAME}+@{_DOMAIN}")
 
 
 @dataclass(frozen=True)

@@ -1,0 +1,88 @@
+"""Finds distinctive values inside texts, in time that is linear in the size of both.
+
+A value must begin and end with a word or a number of the text. Case, the escapes of URLs and JSON, spaces, dashes,
+underscores and brackets do not matter:
+
+    Ann Lee            is in `?q=ann%20lee`       but not in `Ann Leeds`
+    +47 555 01 234     is in `tel(47)555-01234`   but not in `94755501234` or `0.4755501234`
+"""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections.abc import Iterable, Sequence
+from itertools import accumulate
+from urllib.parse import unquote_to_bytes
+
+# At least 7 characters with a digit, a space or an `@`, and no date. It fits phone numbers, full names and long ids.
+LENGTH_MIN = 7
+MARK = r"[\d @]"
+_DISTINCTIVE = re.compile(rf"(?!\d{{4}}-\d\d-\d\d)(?=.*{MARK}).{{{LENGTH_MIN}}}".encode(), re.DOTALL)
+# Round numbers, such as 1250000, have fewer different characters.
+_CHARACTERS_MIN = 5
+# The values are indexed by this many of their first bytes. One that is shorter without `_IGNORED` is not searched for.
+PREFIX_BYTES = 4
+# Searching a text once for each value is faster than an index, but only linear for a limited number of values.
+_SEARCHES_MAX = 32
+
+_IGNORED = b" \t\r\n-_+()[]"
+_JSON_ESCAPE = re.compile(rb"\\+(?:u([0-9a-fA-F]{4})|([nrt]))?")
+# A word, a number or any other byte. A hash is one word, because its digits can equal a number by chance.
+_TOKEN = re.compile(rb"\b[0-9a-f]{12,}\b|[a-z]+|\d+(?:\.\d+)*|[^%s]" % re.escape(_IGNORED))
+
+
+def is_distinctive(value: bytes) -> bool:
+    """Returns whether a text is unlikely to have this value by chance."""
+    return bool(_DISTINCTIVE.match(value)) and len(set(value)) >= _CHARACTERS_MIN
+
+
+class ValueIndex:
+    """The distinctive ones among some values."""
+
+    def __init__(self, values: Iterable[bytes]) -> None:
+        self._values = {_compact(value) for value in values if is_distinctive(value)}
+        self._lengths_by_prefix: dict[bytes, set[int]] = {}
+        for value in self._values:
+            if len(value) >= PREFIX_BYTES:
+                self._lengths_by_prefix.setdefault(value[:PREFIX_BYTES], set()).add(len(value))
+
+    def is_any_in(self, text: bytes) -> bool:
+        tokens = _TOKEN.findall(_folded(text))
+        compact = b"".join(tokens)
+        edges = set(accumulate(map(len, tokens), initial=0))
+        return any(
+            start + length in edges and compact[start : start + length] in self._values
+            for start in edges
+            for length in self._lengths_by_prefix.get(compact[start : start + PREFIX_BYTES], ())
+        )
+
+
+def contains_any(text: bytes, values: Sequence[bytes]) -> bool:
+    """Like `ValueIndex.is_any_in`, but faster for one text that rarely has one of few values."""
+    if len(values) <= _SEARCHES_MAX:
+        compact = _compact(text)
+        values = [value for value in values if _compact(value) in compact and is_distinctive(value)]
+    return bool(values) and ValueIndex(values).is_any_in(text)
+
+
+def _compact(text: bytes) -> bytes:
+    return _folded(text).translate(None, _IGNORED)
+
+
+def _folded(text: bytes) -> bytes:
+    """Returns a text in lower case and without escapes."""
+    if b"\\" in text:
+        text = _JSON_ESCAPE.sub(_unescaped, text)
+    if b"%" in text:
+        text = unquote_to_bytes(text)
+    if text.isascii():
+        return text.lower()
+    decoded = unicodedata.normalize("NFKC", text.decode(errors="surrogateescape"))
+    return decoded.casefold().encode(errors="surrogateescape")
+
+
+def _unescaped(escape: re.Match[bytes]) -> bytes:
+    if escape[1]:
+        return chr(int(escape[1], 16)).encode(errors="replace")
+    return b" " if escape[2] else b""
