@@ -57,6 +57,11 @@ class _Condition(NamedTuple):
         """The path among the columns, without the positions in lists."""
         return filtered_field(self.path)
 
+    @property
+    def field_in_bytes(self) -> list[str]:
+        """The path inside the key or the value."""
+        return (self.is_on_key and self.field[1:]) or self.field
+
 
 def address_of(filter: str) -> str | None:
     """Returns the email address, if that is all that a filter asks for."""
@@ -107,7 +112,7 @@ class _InRaw(NamedTuple):
         return [self._search(raw) if raw and not is_found else Match.of(is_found) for is_found, raw in pairs]
 
     def _search(self, raw: bytes) -> Match:
-        field = self.condition.field
+        field = self.condition.field_in_bytes
         found = has_field(raw, field) if self.condition.is_null_test else has_value(raw, field, self.condition.operand)
         return Match.NO if found and self.content is _Content.UNDECODED and as_object(raw) is not None else found
 
@@ -227,7 +232,7 @@ class Matcher:
         raws = {name: _as_bytes(batch, name)[row] for name in [*self._raw, self._raw_key]}
         column, raw = next((name, raw) for name, raw in raws.items() if raw)
         compared = [each for each in self._conditions if each.operator in (*_EQUAL, "!=") and each.field]
-        guards = [f"and {'.'.join(each.path)} != null" for each in compared if not has_field(raw, each.field)]
+        guards = [f"and {'.'.join(each.path)} != null" for each in compared if not has_field(raw, each.field_in_bytes)]
         # If the record has all compared fields, only a condition on its error or its text can exclude it.
         error_column = next((error for error, name in (VALUE_ERRORS, KEY_ERRORS) if name == column), None)
         guard = " ".join(guards) or (f"and {error_column} = null" if error_column else 'and $ != null and $ != "TEXT"')
