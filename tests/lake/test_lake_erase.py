@@ -13,8 +13,7 @@ import headwater
 import pyarrow.parquet as pq
 import pytest
 from headwater import lake
-from headwater.errors import HeadwaterError, MisuseError
-from headwater.lake._cli.tables import main
+from headwater.errors import MisuseError
 from headwater.lake._tables.commit import Commit
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import Lake, stored_bytes
@@ -217,7 +216,6 @@ def test_the_command(directory: Lake) -> None:
         "rows": 1,
         "files": 1,
         "has_history": False,
-        "may_have_orphans": False,
     }
     done = command(*erase)
     assert done.stdout.strip() == b"erased 1 row in 1 file"
@@ -321,22 +319,6 @@ def test_a_stored_error_has_no_value(directory: Lake, tmp_path: Path) -> None:
     assert EMAIL.encode() not in stored_bytes(tmp_path / "all").lower()
 
 
-def test_a_purge_in_a_catalog_says_that_uncommitted_files_can_remain(
-    directory: Lake, tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    catalog = SqlCatalog("test", uri=f"sqlite:///{tmp_path}/catalog.db", warehouse=(tmp_path / "files").as_uri())
-    directory.send([ANN, BOB])
-    killed = patch.object(catalog, "commit_table", side_effect=MisuseError("killed"))
-    with killed, pytest.raises(HeadwaterError, match="killed"):
-        headwater.export(directory.topic, directory.target, "raw.t", catalog=catalog)
-    headwater.export(directory.topic, directory.target, "raw.t", catalog=catalog)
-    done = lake.erase("raw.t", OF_ANN, catalog=catalog, purge=True)
-    assert EMAIL.encode() in stored_bytes(tmp_path / "files")
-    assert done == lake.Erasure(1, 1, has_history=False, may_have_orphans=True)
-    main(action="erase", location="raw.t", filter=OF_ANN, json=False, dry_run=False, purge=True, catalog=catalog)
-    assert "`remove_orphan_files` deletes" in capsys.readouterr().err
-
-
 def test_a_part_of_a_text_does_not_match_a_bad_row(directory: Lake) -> None:
     directory.send([{"name": "Bob"}])
     directory.export(bad_rows="column")
@@ -357,6 +339,14 @@ def test_a_part_of_a_text_does_not_match_a_bad_row(directory: Lake) -> None:
         ('{"id": 7', "id != 7"),
         ('{"name": "Ann', "name = Ann"),
         ('{"n": "x", "id": 8, "friend": {"id": 7}}', "id = 7"),
+        ('{"n": "x", "seller": {"id": 7}}', "id = 7"),
+        ('{"n": "x", "seller": {"id": 7}}', "id != 7"),
+        ('{"n": "x", "seller": {"id": 7}}', "id != null and name != Bob"),
+        ('{"n": "x", "seller": {"note": "}", "id": 7}, "na', "id = 7"),
+        ('{"n": "x", "seller": {"after": {"id": 7}}}', "id = 7"),
+        ('[{"payload": {"sellers": ["a", {"id": 7}]}}]', "id = 7"),
+        (json.dumps({"n": "x", "seller": json.dumps({"id": 7})}), "id = 7"),
+        ('"id": 7}, "n": 1}', "id = 7"),
         (f'{{"email": "bob", "from": "{EMAIL}", "', OF_ANN),
     ],
 )
@@ -370,6 +360,25 @@ def test_a_row_that_may_be_of_someone_else_stops_an_erasure(directory: Lake, raw
     guard = str(raised.value).split("add `")[1].split("`")[0]
     assert lake.erase(directory.to, f"{condition} {guard}").rows == 1
     assert list(filter(None, directory.column("__value_raw"))) == [raw.encode()]
+
+
+def test_a_bad_row_in_an_envelope(directory: Lake) -> None:
+    directory.send([{"id": 8, "to": {"id": 8}}])
+    directory.export(bad_rows="column")
+    for row in ({"seller": {"note": "{"}, "id": 7}, {"to": [{"id": 9}]}):
+        wrapped = [{"payload": row}, {"before": row}, {"payload": {"after": row}}, {"payload": json.dumps(row)}]
+        send_text(directory, *(json.dumps({"n": "x"} | each) for each in wrapped), json.dumps([1, row]))
+    directory.export()
+    assert lake.erase(directory.to, "id = 7").rows == 5
+    assert lake.erase(directory.to, "to.id = 9").rows == 5
+
+
+def test_a_field_of_a_bad_key(directory: Lake) -> None:
+    send_text(directory, '{"n": 0}', key='{"id": 8}')
+    directory.export(key_format="json", bad_rows="column")
+    send_text(directory, '{"n": 1}', key='{"id": 7, "sh')
+    directory.export()
+    assert lake.erase(directory.to, "__key.id = 7").rows == 1
 
 
 def test_cut_bytes_in_a_table_of_bytes(directory: Lake) -> None:

@@ -37,11 +37,6 @@ def _notes(done: Erasure) -> Iterator[str]:
     """Says where erased rows can remain."""
     if done.has_history:
         yield "earlier versions of the table keep such rows; `--purge` deletes these versions"
-    if done.may_have_orphans:
-        yield (
-            "a killed export can leave files with such rows in a catalog's table, even after `--purge`; "
-            "Iceberg's `remove_orphan_files` deletes them"
-        )
     yield (
         "the topic is unchanged, so `export --overwrite`, a rollback of the table, and records that are not yet "
         "exported can bring such rows back"

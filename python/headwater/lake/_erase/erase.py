@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from headwater._headwater import TableRows
 from headwater._process.extras import require
 from headwater._runtime.waits import interruptible, watched
-from headwater.errors import MisuseError
+from headwater.errors import MisuseError, StorageError
 from headwater.lake._commits.retention import prune
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.detection import Location, open_existing
@@ -45,14 +45,11 @@ class Erasure:
         rows: the rows that match.
         files: the number of files that have them.
         has_history: whether earlier versions of the table can still have such rows.
-        may_have_orphans: whether the files of an export that was killed before its commit can still have such rows,
-            even after a purge. That applies to a catalog, where Iceberg's `remove_orphan_files` deletes these files.
     """
 
     rows: int
     files: int
     has_history: bool
-    may_have_orphans: bool = False
 
 
 def erase(
@@ -78,11 +75,12 @@ def erase(
         filter: conditions on fields as in `scan`, such as "email = ann@example.com". A hashed field takes its
             original value.
         dry_run: only count the rows.
-        purge: also delete all earlier versions of an Iceberg or Delta table, and their files. Running queries can fail.
+        purge: also delete all earlier versions of an Iceberg or Delta table with their files, and the files that killed
+            exports have left. Running queries can fail.
 
     Raises:
         MisuseError: the table does not exist, or lacks a column of the filter, or has raw bytes that may match.
-        StorageError: other writers have replaced the same files 20 times.
+        StorageError: other writers have replaced the same files 20 times, or a purge cannot list the table's files.
     """
     require("pyarrow", "lake")
     if not isinstance(filter, str):
@@ -99,19 +97,39 @@ def erase(
                 found = _erase_and_purge(opened, eraser) if purge else eraser.erase()
                 eraser.check_address_is_gone()
             has_history = opened.lists_files and (dry_run or not purge)
-            return Erasure(sum(found.values()), len(found), has_history, may_have_orphans=catalog is not None)
+            return Erasure(sum(found.values()), len(found), has_history)
 
     return watched("erase", erase_all, log)
 
 
 def _erase_and_purge(table: Table, eraser: _Eraser) -> dict[DataFile, int]:
-    # List the files before committing. Those that no version lists afterwards are either left from a crash, or belong
-    # to another writer's commit, which ours has made fail. So they are safe to delete.
-    stored = table.storage.own_paths()
-    found = eraser.erase(always_commits=True)
-    change_newest(table, table.delete_history)
-    table.storage.delete(stored, keeping=until_no_conflict(table, table.entries))
+    found = change_newest(table, eraser.commit)
+    # List the files before an empty commit. Those that no version lists afterwards are either left from a crash, or
+    # belong to another writer's commit, which ours has made fail. So they are safe to delete.
+    try:
+        stored = table.own_files()
+    except StorageError as error:
+        _delete_history(table)
+        done = "the rows are erased and the earlier versions deleted, but files of killed exports can still have them"
+        raise error.reworded(f"{done}: {error.message}") from None
+    _delete_history(table)
+    until_no_conflict(table, lambda: table.delete_unlisted(stored))
     return found
+
+
+def _delete_history(table: Table) -> None:
+    _commit_nothing(table)
+    change_newest(table, table.delete_history)
+
+
+def _commit_nothing(table: Table) -> None:
+    """Adds a version without the folder names and statistics of removed files, which the one before it still has."""
+
+    def attempt() -> None:
+        table.check_no_gap()
+        commit_nothing(table)
+
+    change_newest(table, attempt)
 
 
 class _Found(NamedTuple):
@@ -194,27 +212,20 @@ class _Eraser:
             problem = "the rows are erased, but the options of the table, such as its filter, have this address"
             raise MisuseError(problem, hint="export to a new table without it")
 
-    def erase(self, *, always_commits: bool = False) -> dict[DataFile, int]:
-        """Deletes the matching rows, and returns their number in each file.
-
-        The metadata of a version still has the folder names and statistics of the files that it has removed. An empty
-        commit after it makes the newest version free of them.
-        """
-        found = change_newest(self._table, self._commit)
-        if always_commits or self._has_emptied_folder(found):
-            change_newest(self._table, self._commit_nothing)
+    def erase(self) -> dict[DataFile, int]:
+        """Deletes the matching rows, and returns their number in each file."""
+        found = change_newest(self._table, self.commit)
+        if self._has_emptied_folder(found):
+            _commit_nothing(self._table)
         return found
-
-    def _commit_nothing(self) -> None:
-        self._table.check_no_gap()
-        commit_nothing(self._table)
 
     def _has_emptied_folder(self, found: Mapping[DataFile, int]) -> bool:
         remaining = until_no_conflict(self._table, self._table.files)
         folders = {file.folder for file in found} - {file.folder for file in remaining}
         return bool(folders and self._state.partitioning.levels)
 
-    def _commit(self) -> dict[DataFile, int]:
+    def commit(self) -> dict[DataFile, int]:
+        """Makes one attempt of `erase` on the loaded version. May raise `ConflictError`."""
         table = self._table
         found = self.find()
         if not found.files:

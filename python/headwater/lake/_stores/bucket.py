@@ -99,8 +99,8 @@ class BucketStore(Store):
     def names(self, folder: str, prefix: str = "") -> list[str]:
         return self._call(self._client.names, folder, prefix)
 
-    def paths(self) -> set[str]:
-        return set(self._call(self._client.paths, ""))
+    def paths(self, folder: str = "") -> set[str]:
+        return set(self._call(self._client.paths, folder))
 
     def write(self, path: str, content: bytes) -> None:
         self._call(self._client.replace, path, content, None)

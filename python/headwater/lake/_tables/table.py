@@ -225,6 +225,14 @@ class Table(ABC):
         """Deletes the files that only earlier versions list, whoever has written them. May raise `ConflictError`."""
         return
 
+    def own_files(self) -> set[str]:
+        """Returns the files with values of rows that exporters have written, also those that no version lists."""
+        return self.storage.own_paths()
+
+    def delete_unlisted(self, paths: set[str]) -> None:
+        """Deletes those of `own_files` that the loaded version does not need. May raise `ConflictError`."""
+        self.storage.delete(paths, keeping=self.entries())
+
     def overwriting(self) -> AbstractContextManager[Table]:
         """Yields a new table, which replaces this one unless the block raises."""
         message = "`overwrite` only replaces a Parquet directory on a local disk"

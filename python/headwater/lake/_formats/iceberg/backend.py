@@ -19,6 +19,7 @@ from pyiceberg.utils.properties import property_as_bool
 from headwater.errors import StorageError
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.iceberg.catalogs import catalog_errors
+from headwater.lake._formats.iceberg.files import local_path
 from headwater.lake._formats.iceberg.updates import Updates, unchanged_head
 from headwater.lake._state.failure import Failure
 from headwater.lake._state.state import State
@@ -66,6 +67,10 @@ class Backend(ABC):
     @abstractmethod
     def deletable(self, table: PyIcebergTable, *, deletes_replaced: bool) -> Callable[[str], bool] | None:
         """Returns a test for the data files that may be deleted with their snapshots; None to delete nothing."""
+
+    @abstractmethod
+    def own_data_files(self, table: PyIcebergTable) -> set[str]:
+        """Returns the data files that exporters have written, listed or not, as its `storage` names them."""
 
     @abstractmethod
     def purge_metadata(self, table: PyIcebergTable) -> None:
@@ -136,13 +141,14 @@ class IcebergStorage(Storage):
         raise FileNotFoundError(file.path)
 
     def local_path(self, file: DataFile) -> Path | None:
-        path = Path(file.path.removeprefix("file://"))
-        return path if path.is_absolute() else None
+        return local_path(file.path)
 
     def delete(self, paths: Iterable[str], *, keeping: Iterable[DataFile] = ()) -> None:
         with self._backend.errors("delete files of"):
             for path in {*paths} - {file.path for file in keeping}:
-                self._backend.io().delete(path)
+                # A purge also deletes the uploads of the commit that it has made fail.
+                with suppress(FileNotFoundError):
+                    self._backend.io().delete(path)
 
     def possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
         io = self._backend.io()

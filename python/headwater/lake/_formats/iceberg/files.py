@@ -13,10 +13,12 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
+from pyarrow.fs import FileSelector
 from pyiceberg.io import PY_IO_IMPL, FileIO, InputFile, OutputFile, load_file_io
 from pyiceberg.io.pyarrow import PyArrowFile, PyArrowFileIO
 
 from headwater._headwater import is_bucket_url
+from headwater.errors import StorageError
 from headwater.lake._stores.bucket import BucketStore
 from headwater.lake._stores.disk import make_directory, sync
 from headwater.lake._stores.scratch import scratch_directory
@@ -79,6 +81,27 @@ def with_own_files(properties: dict[str, Any], storage_options: StorageOptions) 
     if PY_IO_IMPL in properties and not (is_local or storage_options):
         return properties
     return properties | Buckets(storage_options).properties()
+
+
+def local_path(location: str) -> Path | None:
+    path = Path(location.removeprefix("file://"))
+    return path if path.is_absolute() else None
+
+
+def list_locations(client: FileIO, folder: str) -> list[str]:
+    """Returns the files at any depth below a folder, which pyiceberg's interface cannot do."""
+    if isinstance(client, TableFileIO):
+        if (found := client._object(folder)) is not None:
+            return [folder + path.removeprefix(found.path) for path in found.store.paths(found.path)]
+        client = client._default_io(folder)
+    if not isinstance(client, PyArrowFileIO):
+        raise StorageError(f"pyiceberg's `{type(client).__name__}` cannot list `{folder}`")
+    scheme, host, root = client.parse_location(folder, client.properties)
+    files = client.fs_by_scheme(scheme, host)
+    entries = files.get_file_info(FileSelector(root, allow_not_found=True, recursive=True))
+    # The paths of the entries begin with a normal form of `root`.
+    start = len(files.normalize_path(root))
+    return [folder + entry.path[start:] for entry in entries if entry.is_file]
 
 
 class TableFileIO(PyArrowFileIO):

@@ -22,6 +22,7 @@ from headwater.lake._formats.iceberg.backend import Backend, IcebergStorage
 from headwater.lake._formats.iceberg.catalogs import create_table, open_catalog
 from headwater.lake._formats.iceberg.columns import new_table
 from headwater.lake._formats.iceberg.glue import for_commits
+from headwater.lake._formats.iceberg.own_files import own_data_files
 from headwater.lake._formats.iceberg.transaction import FORMAT_VERSION_MAX
 from headwater.lake._formats.iceberg.updates import Updates
 from headwater.lake._formats.shared import STATE_PROPERTY
@@ -106,6 +107,9 @@ class CatalogBackend(Backend):
         with self.conflict_if_outdated(base), self.errors("commit to", denied):
             response = for_commits(self._catalog).commit_table(base, requirements, updates.changes)
             return self._committed(base, response.metadata, response.metadata_location)
+
+    def own_data_files(self, table: PyIcebergTable) -> set[str]:
+        return own_data_files(table)
 
     def purge_metadata(self, table: PyIcebergTable) -> None:
         # A version only lists the last ones before it, so the oldest of these leads to the others.

@@ -148,6 +148,9 @@ class DirectoryBackend(Backend):
                 self.store.delete(_file(version - SNAPSHOTS_MAX - 1))
             return self._committed(base, metadata, f"{self.name}/{_file(version)}")
 
+    def own_data_files(self, table: PyIcebergTable) -> set[str]:
+        return self.storage(table).own_paths()
+
     def purge_metadata(self, table: PyIcebergTable) -> None:
         # Deleting a file would let a slow writer commit its version again, which no reader would see.
         current = _version(basename(table.metadata_location))

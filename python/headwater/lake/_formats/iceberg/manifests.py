@@ -6,10 +6,9 @@ only record removals forever, which name the folders of erased rows.
 
 from __future__ import annotations
 
-import uuid
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import chain, count
+from itertools import chain
 from typing import Any
 
 import pyarrow as pa
@@ -26,6 +25,7 @@ from pyiceberg.utils.properties import property_as_bool
 
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.iceberg.columns import specs_without_source
+from headwater.lake._formats.iceberg.own_files import new_manifest_name
 from headwater.lake._formats.shared.bounds import footer_bounds
 from headwater.lake._tables.files import NewFile
 
@@ -46,8 +46,6 @@ class SnapshotWriter:
         self._parent = parent
         self._sequence_number = sequence_number if table.format_version > 1 else 0
         self._id = table.metadata.new_snapshot_id()
-        self._uuid = uuid.uuid4()
-        self._manifest_numbers = count()
         self._compression: Any = table.properties.get(
             TableProperties.WRITE_AVRO_COMPRESSION, TableProperties.WRITE_AVRO_COMPRESSION_DEFAULT
         )
@@ -72,7 +70,7 @@ class SnapshotWriter:
         if not removed:
             manifests = self._merged(manifests)
 
-        location = self._location(f"snap-{self._id}-0-{self._uuid}.avro")
+        location = self._location("snap")
         parent_id = self._parent.snapshot_id if self._parent else None
         with manifest.write_manifest_list(
             format_version=self._metadata.format_version,
@@ -166,7 +164,7 @@ class SnapshotWriter:
         return writer.to_manifest_file()
 
     def _writer(self, spec_id: int) -> manifest.ManifestWriter:
-        location = self._location(f"{self._uuid}-m{next(self._manifest_numbers)}.avro")
+        location = self._location("manifest")
         return manifest.write_manifest(
             format_version=self._metadata.format_version,
             spec=self._metadata.specs()[spec_id],
@@ -176,7 +174,8 @@ class SnapshotWriter:
             avro_compression=self._compression,
         )
 
-    def _location(self, name: str) -> str:
+    def _location(self, prefix: str) -> str:
+        name = new_manifest_name(self._table, prefix)
         self.paths.append(self._table.location_provider().new_metadata_location(name))
         return self.paths[-1]
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from posixpath import basename
+
 from pyiceberg.table import Table as PyIcebergTable
 
-from headwater.errors import MisuseError
+from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.iceberg.backend import Backend
-from headwater.lake._formats.iceberg.snapshots import delete_unused_files, recent_snapshots
+from headwater.lake._formats.iceberg.own_files import MANIFEST_SUFFIX, delete_empty_folders, own_manifests
+from headwater.lake._formats.iceberg.snapshots import delete_files, delete_unused_files, recent_snapshots
 from headwater.lake._formats.iceberg.transaction import IcebergTransaction
 from headwater.lake._formats.iceberg.updates import schema_removal, snapshot_removal
 from headwater.lake._formats.iceberg.version import list_files, read_version
@@ -99,3 +102,27 @@ class IcebergTable(SharedTable):
             # An interrupted purge has removed snapshots, but not all their files.
             delete_unused_files(table, [*before.snapshots, *recent_snapshots(table)], lambda _: True)
             self._backend.purge_metadata(table)
+
+    def own_files(self) -> set[str]:
+        table = self._loaded
+        try:
+            with self._backend.errors("list the files of"):
+                return self._backend.own_data_files(table) | own_manifests(table)
+        except StorageError as error:
+            hint = "repeat this with the right to list the table's location, or run Iceberg's `remove_orphan_files`"
+            raise StorageError(error.message, retriable=error.retriable, hint=hint) from None
+
+    def delete_unlisted(self, paths: set[str]) -> None:
+        table = self._loaded
+        used = [file.path for file in self.entries()]
+        with self._backend.conflict_if_outdated(table), self._backend.errors():
+            for snapshot in table.snapshots():
+                used += [snapshot.manifest_list, *(each.manifest_path for each in snapshot.manifests(table.io))]
+        # Our names are unique, and the table may spell their locations in another way, such as `s3a://`.
+        names = set(map(basename, used))
+        unlisted = {path for path in paths if basename(path) not in names}
+        manifests = {path for path in unlisted if path.endswith(MANIFEST_SUFFIX)}
+        self.storage.delete(unlisted - manifests)
+        delete_empty_folders(unlisted - manifests)
+        with self._backend.errors("delete files of"):
+            delete_files(table, manifests)
