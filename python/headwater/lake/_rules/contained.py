@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from itertools import accumulate
 from urllib.parse import unquote_to_bytes
 
@@ -25,6 +25,7 @@ _CHARACTERS_MIN = 5
 PREFIX_BYTES = 4
 # Searching a text once for each value is faster than an index, but only linear for a limited number of values.
 _SEARCHES_MAX = 32
+SEPARATOR = b"\0"
 
 _IGNORED = b" \t\r\n-_+()[]"
 _JSON_ESCAPE = re.compile(rb"\\+(?:u([0-9a-fA-F]{4})|([nrt]))?")
@@ -48,6 +49,8 @@ class ValueIndex:
                 self._lengths_by_prefix.setdefault(value[:PREFIX_BYTES], set()).add(len(value))
 
     def is_any_in(self, text: bytes) -> bool:
+        if not self._values:
+            return False
         tokens = _TOKEN.findall(_folded(text))
         compact = b"".join(tokens)
         edges = set(accumulate(map(len, tokens), initial=0))
@@ -58,12 +61,10 @@ class ValueIndex:
         )
 
 
-def contains_any(text: bytes, values: Sequence[bytes]) -> bool:
-    """Like `ValueIndex.is_any_in`, but faster for one text that rarely has one of few values."""
-    if len(values) <= _SEARCHES_MAX:
-        compact = _compact(text)
-        values = [value for value in values if _compact(value) in compact and is_distinctive(value)]
-    return bool(values) and ValueIndex(values).is_any_in(text)
+def may_contain(texts: bytes, values: bytes) -> bool:
+    """A fast test before `ValueIndex`, for texts and values that are each joined with `SEPARATOR`."""
+    wanted = _compact(values).split(SEPARATOR)
+    return len(wanted) > _SEARCHES_MAX or any(map(_compact(texts).__contains__, wanted))
 
 
 def _compact(text: bytes) -> bytes:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import chain
+from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -15,7 +16,15 @@ import pyarrow.compute as pc
 from headwater._headwater import TableRows
 from headwater._sources.names import DECODED
 from headwater.lake._rules.checks import rule_error
-from headwater.lake._rules.contained import LENGTH_MIN, MARK, PREFIX_BYTES, ValueIndex, contains_any, is_distinctive
+from headwater.lake._rules.contained import (
+    LENGTH_MIN,
+    MARK,
+    PREFIX_BYTES,
+    SEPARATOR,
+    ValueIndex,
+    is_distinctive,
+    may_contain,
+)
 from headwater.lake._rules.fields import Field, walk
 from headwater.lake._rules.hashes import as_bytes, has_one_spelling
 from headwater.lake._state.rules import ADDRESS, field_names, field_paths
@@ -94,27 +103,30 @@ def _containing(removed: list[Field], others: list[Field]) -> Iterator[str]:
     if not (others and any(len(field.values) for field in removed)):
         return
     others = [_where(field, pc.greater_equal(pc.binary_length(field.values), PREFIX_BYTES)) for field in others]
-    rows, lists = _by_row(removed)
-    values_by_row = dict(zip(rows, lists.to_pylist(), strict=True))
-    # All texts of a record are searched at once.
-    rows, lists = _by_row(others)
-    for row, text in zip(rows, _joined(lists), strict=True):
-        if (values := values_by_row.get(row)) and contains_any(text, values):
-            index = ValueIndex(values)
+    kept = _by_row(others)
+    texts_by_row = dict(zip(kept.rows, kept.joined, strict=True))
+    rows, joined, lists = _by_row(removed)
+    for at, row in enumerate(rows):
+        texts = texts_by_row.get(row, b"")
+        if may_contain(texts, joined[at]) and (index := ValueIndex(lists[at].as_py())).is_any_in(texts):
             for field in others:
                 if any(map(index.is_any_in, field.values.filter(pc.equal(field.rows, row)).to_pylist())):
                     yield field.path
 
 
-def _by_row(fields: list[Field]) -> tuple[list[int], pa.ChunkedArray]:
-    """Returns the rows that have values, and the list of the values of each."""
+class _ByRow(NamedTuple):
+    """The rows that have values, with the values of each: joined with `SEPARATOR`, and as a list."""
+
+    rows: list[int]
+    joined: list[bytes]
+    lists: pa.ChunkedArray
+
+
+def _by_row(fields: list[Field]) -> _ByRow:
     table = pa.concat_tables(pa.table({"row": field.rows, "value": field.values}) for field in fields)
     grouped = table.group_by("row", use_threads=False).aggregate([("value", "list")])
-    return grouped["row"].to_pylist(), grouped["value_list"]
-
-
-def _joined(lists: pa.ChunkedArray) -> list[bytes]:
-    return pc.binary_join(lists, pa.scalar(b"\0")).to_pylist()  # type: ignore[no-any-return]
+    lists = grouped["value_list"]
+    return _ByRow(grouped["row"].to_pylist(), pc.binary_join(lists, pa.scalar(SEPARATOR)).to_pylist(), lists)
 
 
 def _mostly_equal(removed: list[Field], others: list[Field]) -> Iterator[str]:
