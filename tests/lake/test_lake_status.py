@@ -56,6 +56,17 @@ def test_a_table_stops_and_recovers(local: Lake) -> None:
     assert (recovered.rows, recovered.bad_rows, recovered.lag, recovered.error) == (6, 1, 0, None)
 
 
+@pytest.mark.parametrize("others", [[], ["__key_raw"], ["__key_error"]], ids=str)
+def test_bad_rows_without_their_reasons(directory: Lake, others: list[str]) -> None:
+    with headwater.Producer(directory.target) as producer:
+        for key, value in [("{}", '{"n": 0}'), ("{}", "cut"), ("cut", "cut"), ("{}", None)]:
+            producer.produce(directory.topic, value, key=key, partition=0)
+    key_format = "json" if others else None
+    done = directory.export(columns=["n", "__value_raw", *others], key_format=key_format, bad_rows="column")
+    assert lake.status(directory.to, directory.target)[0].bad_rows == 2
+    assert done.bad_rows == 2
+
+
 def test_a_table_in_a_catalog(directory: Lake, tmp_path: Path) -> None:
     catalog = SqlCatalog("test", uri=f"sqlite:///{tmp_path}/catalog.db", warehouse=tmp_path.as_uri())
 

@@ -20,7 +20,7 @@ from headwater.lake._state.coverage import Flaw
 from headwater.lake._state.reading import Columns, Formats, Reading, Rows
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import storage_errors
-from headwater.lake._tables.stored_rows import count_bad_rows
+from headwater.lake._tables.stored_rows import count_bad_rows, raw_without_error
 from headwater.lake._tables.table import Format, Table, until_no_conflict
 from headwater.lake._workers.selection import is_missing_topic
 
@@ -70,7 +70,7 @@ class TableStatus:
     Attributes:
         topic: None if the table cannot be read.
         rows: the rows that it has now.
-        bad_rows: those with `__value_error` or `__key_error`.
+        bad_rows: those whose key or value could not be decoded, or does not fit its columns.
         lag: the number of offsets that remain to be exported; None if its topic does not exist or cannot be read.
         last_commit: None if it has none, or if an earlier release has not stored the time.
         complete_until: the topic has no record before this time that the table has yet to read, in any partition.
@@ -145,13 +145,13 @@ def _with_counts(found: TableStatus, table: Table) -> TableStatus:
     if state is None:
         return found
     files = table.files()
+    # Earlier releases only stored the flaw for rows with an error column.
+    may_have_bad_rows = Flaw.BAD_ROWS in state.coverage.flaws or raw_without_error(state.fields)
     return replace(
         found,
         topic=state.topic,
         rows=sum(file.rows for file in files),
-        bad_rows=sum(count_bad_rows(table, file, state) for file in files)
-        if Flaw.BAD_ROWS in state.coverage.flaws
-        else 0,
+        bad_rows=sum(count_bad_rows(table, file, state) for file in files) if may_have_bad_rows else 0,
         last_commit=_time(table.committed_ms()),
     )
 

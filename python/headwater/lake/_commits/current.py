@@ -25,7 +25,7 @@ from headwater.lake._state.reading import BadRows
 from headwater.lake._state.state import Current, State
 from headwater.lake._tables.commit import Commit
 from headwater.lake._tables.files import DataFile
-from headwater.lake._tables.stored_rows import Readers
+from headwater.lake._tables.stored_rows import Readers, count_bad
 
 CHANGES_BYTES_MAX = 96 << 20
 # Stored rows are compared in groups of at least this many, because each comparison hashes all changed keys again.
@@ -96,7 +96,7 @@ def _add_records(changes: Changes, batches: Iterable[TableRows], state: State) -
         actions = pa.record_batch(batch)[ACTION]
         changes.add(pa.table(rows), actions)
         has_values |= pc.equal(actions, IS_TOMBSTONE).false_count > 0
-        bad_rows += batch.count_bad()
+        bad_rows += count_bad(batch)
         record_count += len(batch)
     return bad_rows, has_values
 

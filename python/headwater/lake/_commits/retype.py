@@ -27,7 +27,7 @@ from headwater.lake._tables.commit import committing
 from headwater.lake._tables.file_writer import Encoding
 from headwater.lake._tables.files import DataFile
 from headwater.lake._tables.folders import check_levels
-from headwater.lake._tables.stored_rows import Readers, count_bad_rows
+from headwater.lake._tables.stored_rows import Readers, count_bad, count_bad_rows
 from headwater.lake._tables.table import Table
 
 
@@ -80,7 +80,7 @@ class _Converter:
     def repairs(self, table: Table, file: DataFile) -> bool:
         """Returns whether a file would have fewer bad rows."""
         with Readers(table) as readers:
-            return any(self.convert(rows).count_bad() < rows.count_bad() for rows in readers.fields(file, self.before))
+            return any(count_bad(self.convert(rows)) < count_bad(rows) for rows in readers.fields(file, self.before))
 
 
 def _commit(

@@ -20,7 +20,7 @@ from headwater.lake._stores.scratch import Scratch, scratch_directory
 from headwater.lake._tables.file_writer import Encoding, FileWriter, by_place
 from headwater.lake._tables.files import DataFile, NewFile, Place, replaced_files
 from headwater.lake._tables.folders import FolderValues, check_has_times, example_folder, show_their_types
-from headwater.lake._tables.stored_rows import Readers, for_table
+from headwater.lake._tables.stored_rows import Readers, count_bad, for_table
 from headwater.lake._tables.table import EPOCH, Table
 
 FILE_BYTES_MAX = 256 << 20
@@ -158,7 +158,7 @@ class Commit:
             if level and self._first_day > date.min:
                 kept = rows.since(level.source, (level.start_of_period(self._first_day) - EPOCH).days)
                 self.expired_rows += len(rows) - len(kept)
-            self.bad_rows += kept.count_bad()
+            self.bad_rows += count_bad(kept)
             self._has_ambiguous_strings = self._has_ambiguous_strings or kept.has_lookalikes()
             if kept:
                 yield for_table(kept, self._state, self._columns)

@@ -98,10 +98,24 @@ class Readers(ExitStack):
         return (rows.renamed(fields) for rows in self.columns(file, state.schema.columns_of(fields), state))
 
 
+def count_bad(rows: TableRows) -> int:
+    """Counts the rows with an error, or with raw bytes if `columns` leaves out their error."""
+    for error, raw in raw_without_error(rows.columns).items():
+        rows = rows.with_level(error, raw, None)
+    return rows.count_bad()
+
+
+def raw_without_error(columns: TableColumns) -> dict[str, str]:
+    """Returns the columns with the bytes of bad records whose column for the reason is missing, by its name."""
+    names = columns.names
+    return {error: raw for error, raw in (KEY_ERRORS, VALUE_ERRORS) if raw in names and error not in names}
+
+
 def count_bad_rows(table: Table, file: DataFile, state: State) -> int:
     errors = {KEY_ERRORS[0], VALUE_ERRORS[0]} & {*state.fields.names}
+    names = {*errors, *raw_without_error(state.fields).values()}
     with Readers(table) as readers:
-        return sum(rows.count_bad() for rows in readers.fields(file, state, errors)) if errors else 0
+        return sum(map(count_bad, readers.fields(file, state, names))) if names else 0
 
 
 def inexact_fields(table: Table, before: State, after: State, names: Iterable[str]) -> list[str]:
