@@ -7,7 +7,7 @@ from typing import Any
 import headwater
 import pytest
 from headwater.errors import CorruptRecordError
-from headwater.lake._records.engine_text import advice_for_exports, is_misfit, without_values
+from headwater.lake._records.engine_text import advice_for_exports, is_about_key, is_misfit, without_values
 
 
 @pytest.mark.parametrize("value", ['"private"', '["private, got private"]'])
@@ -23,5 +23,6 @@ def test_the_parts_of_a_decoding_error(broker: Any, topic: str, type: str, value
     assert "expected" in without_values(error.message)
     assert "private" not in without_values(error.message)
     assert is_misfit(error.message)
+    assert not is_about_key(error.message)
     assert "bad_rows" in error.hint
     assert advice_for_exports(error) == ""

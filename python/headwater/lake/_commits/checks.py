@@ -7,12 +7,13 @@ from headwater._process.extras import require
 from headwater.errors import MisuseError
 from headwater.lake._messages import listed
 from headwater.lake._options import Settings
-from headwater.lake._records.feed import Feed, check_topic
+from headwater.lake._records.feed import Feed
 from headwater.lake._records.plans import start_offsets_of
 from headwater.lake._state.partitioning import Partitioning
 from headwater.lake._state.reading import Reading
 from headwater.lake._state.run_options import check_unchanged
 from headwater.lake._state.state import State
+from headwater.lake._tables.stored_rows import Readers
 from headwater.lake._tables.table import Table
 
 
@@ -30,18 +31,6 @@ def check_same_rows(state: State, initial: State, partition_by: Partitioning) ->
             hint="pass the same `end` to add late records of its period, or export to a new table",
             arguments={"end": None},
         )
-
-
-def check_can_hold(stored: State, topic: str) -> None:
-    """Rejects a hold on records that a table will never read."""
-    check_topic(stored, topic)
-    for name, is_limited in [("partitions", stored.reading.rows.partitions), ("end", stored.reading.rows.times[1])]:
-        if is_limited:
-            raise MisuseError(
-                f"the table was created with `{name}`, so `hold_retention` would keep the other records forever",
-                hint="leave out `hold_retention`, or export the whole topic to a new table",
-                arguments={name: None, "hold_retention": None},
-            )
 
 
 def check_keeps_rules(table: Table, given: Reading) -> None:
@@ -128,6 +117,17 @@ def check_key_fields(before: State, after: State) -> None:
             hint="keep the names of the fields; if the producer has changed its keys, export to a new table",
             arguments={"key_schema": None},
         )
+
+
+def check_no_stored_copies(table: Table, before: State, after: State) -> None:
+    """Gives the stored rows the check that new records get, because a copy would outlive the dropped field."""
+    # Only rules need pyarrow.
+    from headwater.lake._rules.copies import check_no_copies
+
+    for file in table.files():
+        with Readers(table) as readers:
+            for rows in readers.fields(file, before):
+                check_no_copies(rows, after)
 
 
 def check_has_periods(table: Table, state: State) -> None:

@@ -1,4 +1,4 @@
-"""Decides what an export does next. It touches neither the topic nor the table; `transfer.py` carries out its steps.
+"""Decides what an export does next. It touches neither the topic nor the table; `commit_loop.py` runs its steps.
 
 A *round* repeats: load the table, take the `next_step`. Its goal is the ends that the topic had at its first load, so
 it ends even if records keep arriving. The table is loaded again after every attempt, so a failure needs no undoing.

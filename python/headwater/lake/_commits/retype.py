@@ -6,16 +6,18 @@ The new files, the new types and the same offsets are one commit, so a kill leav
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 
 from headwater._headwater import Migration, Retyping, TableColumns, TableRows
 from headwater._runtime.waits import waiting
 from headwater.errors import MisuseError
 from headwater.lake._messages import listed, log
-from headwater.lake._records.bad_records import warn_about_bad_rows
+from headwater.lake._records.bad_record_reports import warn_about_bad_rows
 from headwater.lake._records.column_warnings import warn_about_mixed_meanings, warn_about_new_columns
-from headwater.lake._records.columns import ERROR_COLUMNS, adopt_fields, hidden_columns
+from headwater.lake._records.columns import ERROR_COLUMNS
 from headwater.lake._records.encoded_types import check_encoded_types
-from headwater.lake._records.inference import next_records, types_of, with_ordering_columns
+from headwater.lake._records.evolution import adopt_fields, hidden_columns
+from headwater.lake._records.inference import RecordTypes, next_records, types_of, with_ordering_columns
 from headwater.lake._records.plans import Plans
 from headwater.lake._records.type_changes import becoming_text, changed_types
 from headwater.lake._rules.schema import columns_after_rules
@@ -113,39 +115,46 @@ def _report(before: State, after: State, file_count: int) -> None:
 
 def _plan(table: Table, plans: Plans, state: State, ends: dict[int, int], bad_files: list[DataFile]) -> _Converter:
     """Finds the types that hold the rows of a table, its bad records and its next ones."""
-    # These columns only widen as in any export, unless their type is chosen. With another type, a source of folders
-    # might no longer suit a folder, and a fixed column would round its numbers. A converted key, such as "1.5" from
-    # `1.50`, might differ from the key of its next change.
-    kept = [
-        *state.partitioning.sources,
-        *state.schema.fixed_columns,
-        *([state.record.key] if state.is_current_state else []),
-    ]
-    hashed = _hashed_columns(state)
-    kept += hashed
-    record_columns = [*ERROR_COLUMNS, state.record.headers]
-    while True:
-        records = next_records(plans, state, ends)
-        records = records.for_table(state.schema.inference, state.fields, kept, state.fixed_fields)
-        inferring = waiting("the inference of the columns, which reads all bad rows", after=6 * SLOW_SECONDS)
-        with inferring, Readers(table) as readers:
-            bad_rows = (rows for file in bad_files for rows in readers.fields(file, state, record_columns))
-            records = with_ordering_columns(records.with_bad_rows(bad_rows), state)
-            found = types_of(records, state)
-            check_encoded_types(plans, state, ends, found.inference)
-        retyping = records.retyping(
-            state.fields.without(hashed), [*hidden_columns(state, found), *hashed], state.is_current_state
-        )
-        # Numbers and times only become text if that type is chosen.
-        texts = [name for name in becoming_text(state.fields, retyping.columns) if name not in kept]
-        if not texts:
-            break
-        kept += texts
+    infer = partial(_infer, table, plans, state, ends, bad_files)
+    protected = _protected_columns(state)
+    found, retyping = infer(protected=protected)
+    # Numbers and times only become text if the user chooses that type. Protect those that would, until none is left.
+    while turning_to_text := [name for name in becoming_text(state.fields, retyping.columns) if name not in protected]:
+        protected += turning_to_text
+        found, retyping = infer(protected=protected)
     after = adopt_fields(state, table.schema, found, _stored_fields(state, retyping.columns))
     warn_about_mixed_meanings(state, after, found)
     changed = {path[0] for path, _, _ in changed_types(state.fields, after.fields)}
     fixed = tuple(name for name in state.schema.fixed_columns if name not in changed)
     return _Converter(state, replace(after, schema=replace(after.schema, fixed_columns=fixed)), retyping)
+
+
+def _protected_columns(state: State) -> list[str]:
+    """Returns the columns that only widen as in any export, unless the user chooses their type.
+
+    With another type, a source of folders might no longer suit a folder, and a fixed column would round its numbers. A
+    converted key, such as "1.5" from `1.50`, might differ from the key of its next change.
+    """
+    key = [state.record.key] if state.is_current_state else []
+    return [*state.partitioning.sources, *state.schema.fixed_columns, *key, *_hashed_columns(state)]
+
+
+def _infer(
+    table: Table, plans: Plans, state: State, ends: dict[int, int], bad_files: list[DataFile], *, protected: list[str]
+) -> tuple[RecordTypes, Retyping]:
+    """Continues the table's inference with its bad rows and its next records."""
+    records = next_records(plans, state, ends)
+    records = records.for_table(state.schema.inference, state.fields, protected, state.fixed_fields)
+    record_columns = [*ERROR_COLUMNS, state.record.headers]
+    inferring = waiting("the inference of the columns, which reads all bad rows", after=6 * SLOW_SECONDS)
+    with inferring, Readers(table) as readers:
+        bad_rows = (rows for file in bad_files for rows in readers.fields(file, state, record_columns))
+        records = with_ordering_columns(records.with_bad_rows(bad_rows), state)
+        found = types_of(records, state)
+        check_encoded_types(plans, state, ends, found.inference)
+    hashed = _hashed_columns(state)
+    hidden = [*hidden_columns(state, found), *hashed]
+    return found, records.retyping(state.fields.without(hashed), hidden, state.is_current_state)
 
 
 def _stored_fields(state: State, retyped: TableColumns) -> TableColumns:

@@ -1,11 +1,20 @@
 """Turns the records of a topic into the rows of a table. It writes nothing, so exports and queries share it.
 
-`feed.py` is the entry. Each step takes a `State` and returns a new one, which an export stores with its commit:
+`feed.py` is the entry. `Feed.resume` finds where a table continues, with `losses.py` and `recognition.py`. Then
+`Feed.read_next` takes the schema of the next commit through four steps:
 
-    Feed.resume     state ─► losses ─► recognition: the formats ─► state, end offsets
-    Feed.read_next  state, end offsets ─► inference: the types ─► columns: the next schema ─► records, state
+    1. columns       which columns to read
+    2. inference     the types that the new records have
+    3. evolution     the next schema, or an error; this step is pure
+    4. type_limits   whether the stored files rule out one of these types; if so, 2 and 3 run once more
 
-`plans.py` creates all requests to the engine, and `type_changes.py` compares two schemas. The other modules explain a
-result to the user: `bad_records.py` and `encoded_types.py` with errors, `column_warnings.py` with warnings.
-`hints.py` and `engine_text.py` supply parts of their messages.
+The other modules serve these steps:
+
+    plans                           creates all requests to the engine
+    bad_records                     decides what happens to a bad record
+    encoded_types                   stops a table whose encoded values would be mixed with typed ones
+    type_changes                    compares two schemas
+    bad_record_reports, hints,
+    column_warnings                 errors and warnings for the user
+    engine_text, inferred_types     read the engine's messages and its JSON
 """

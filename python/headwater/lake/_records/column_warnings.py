@@ -5,7 +5,7 @@ from __future__ import annotations
 from headwater._arguments.schemas import is_partial
 from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS, renamings
 from headwater.lake._messages import listed, warn
-from headwater.lake._records.columns import RecordTypes
+from headwater.lake._records.inference import RecordTypes
 from headwater.lake._state.state import State, types_by_name
 
 

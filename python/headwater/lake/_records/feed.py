@@ -10,23 +10,24 @@ from headwater._headwater import ExportPlan, Loss
 from headwater._runtime.checkpoints import accept, warn_of_loss
 from headwater._runtime.waits import waiting
 from headwater.errors import MisuseError, OffsetError
-from headwater.lake._records.bad_records import Destination, bad_rows_option, with_filter_hints
+from headwater.lake._records.bad_record_reports import with_filter_hints
+from headwater.lake._records.bad_records import Destination, effective_bad_rows
 from headwater.lake._records.column_warnings import warn_about_mixed_meanings
-from headwater.lake._records.columns import ERROR_COLUMNS, RecordTypes, evolve_schema, types_of_added_columns
+from headwater.lake._records.columns import ERROR_COLUMNS
 from headwater.lake._records.encoded_types import check_encoded_types
-from headwater.lake._records.inference import next_records, types_of, with_ordering_columns
+from headwater.lake._records.evolution import evolve_schema
+from headwater.lake._records.inference import RecordTypes, next_records, types_of, with_ordering_columns
 from headwater.lake._records.losses import on_data_loss, skip_losses
 from headwater.lake._records.plans import Needs, Plans, ends_of, fetching, start_offsets_of
 from headwater.lake._records.recognition import with_known_formats
-from headwater.lake._records.type_changes import with_wider_numbers
+from headwater.lake._records.type_limits import with_new_limits
 from headwater.lake._state.reading import Reading
 from headwater.lake._state.run_options import check_unchanged, continued_reading
 from headwater.lake._state.state import Position, Schema, State
 from headwater.lake._stores.store import SLOW_SECONDS
-from headwater.lake._tables.stored_rows import inexact_fields
 from headwater.lake._tables.table import Table
 
-NEW_TABLE_HINT = "an export to a new table starts again"
+_NEW_TABLE_HINT = "an export to a new table starts again"
 
 
 class Resumed(NamedTuple):
@@ -50,7 +51,7 @@ class Feed:
     # Reports a loss that `on_data_loss` accepts.
     warn_of_loss: Callable[[str], object] = warn_of_loss
     # Tells the user how to replace the table if its topic was recreated.
-    restart_hint: str = NEW_TABLE_HINT
+    restart_hint: str = _NEW_TABLE_HINT
 
     def reading(self, state: State) -> Reading:
         """Returns how the next records of a table are read. Raises a `MisuseError` if the options conflict with it."""
@@ -83,24 +84,16 @@ class Feed:
 
     def read_next(self, table: Table, state: State, ends: dict[int, int]) -> NextRecords:
         """Returns the records from the offsets of `state` up to `ends`, with the columns that they need."""
-        planned, found = self._plan_commit(table, state, ends)
-        # Two limits depend on the inferred types. If one applies, the records are inferred again under it.
-        # A wider type may round stored numbers, such as a large integer in a `double`. Only the files can tell.
-        wider = with_wider_numbers(state.fields, planned.state.fields) if found.inference else []
-        inexact = inexact_fields(table, state, planned.state, wider)
-        added = types_of_added_columns(state, planned.state, table.schema, found)
-        if inexact or added:
-            fixed = (*state.schema.fixed_columns, *inexact)
-            limited = replace(
-                state,
-                schema=replace(state.schema, declared_types=state.schema.declared_types | added, fixed_columns=fixed),
-            )
-            planned, found = self._plan_commit(table, limited, ends)
-        warn_about_mixed_meanings(state, planned.state, found)
-        return planned
+        records, found, position = self._infer_next_records(state, ends)
+        after = evolve_schema(state, table.schema, found)
+        if limited := with_new_limits(table, state, after, found):
+            records, found, position = self._infer_next_records(limited, ends)
+            after = evolve_schema(limited, table.schema, found)
+        warn_about_mixed_meanings(state, after, found)
+        return NextRecords(records, replace(after, position=position))
 
-    def _plan_commit(self, table: Table, state: State, ends: dict[int, int]) -> tuple[NextRecords, RecordTypes]:
-        """Pins the next records, infers their types, and evolves the schema."""
+    def _infer_next_records(self, state: State, ends: dict[int, int]) -> tuple[ExportPlan, RecordTypes, Position]:
+        """Returns the next records, their types, and the position of the table after them."""
         records = self.pin_next_records(state, ends)
         position = _position_after(records, state)
         has_dead_letters = self.bad_records is Destination.DEAD_LETTERS
@@ -114,14 +107,13 @@ class Feed:
             check_encoded_types(self.plans, state, ends, found.inference)
         if has_dead_letters:
             found = replace(found, columns=found.columns.without(list(ERROR_COLUMNS)))
-        after = replace(evolve_schema(state, table.schema, found), position=position)
-        return NextRecords(records, after), found
+        return records, found, position
 
     def pin_next_records(self, state: State, ends: dict[int, int]) -> ExportPlan:
         """Returns the records from the offsets of `state` up to `ends`, and reports those deleted since `resume`."""
-        bad_rows = bad_rows_option(self.bad_records, state.reading, self.plans.given)
+        bad_rows = effective_bad_rows(self.bad_records, state.reading, self.plans.given)
         records = next_records(self.plans, state, ends, bad_rows, on_data_loss(self.plans, state))
-        # The columns of a table without rows are only guesses, so they must not limit the types of the first records.
+        # The columns of a provisional table are only guesses, so they must not limit the types of the first records.
         stored = Schema() if state.is_provisional else state.schema
         records = records.for_table(stored.inference, stored.fields, state.fields.names, state.fixed_fields)
         if start_offsets_of(records).topic_id != state.position.topic_id:

@@ -1,4 +1,4 @@
-"""Writes the hints about bad records, and the value schemas that they suggest."""
+"""The text of the hints about bad records, including the value schemas that they suggest."""
 
 from __future__ import annotations
 
@@ -72,19 +72,22 @@ def _type_hint(problem: str, misfits: Sequence[str], state: State) -> str:
 
 
 def _as_text(paths: Sequence[str], types: Mapping[tuple[str, ...], str], parent: tuple[str, ...] = ()) -> str | None:
-    """Returns a partial schema in which the fields with these paths are text; None if one is inside a list or a map."""
-    inner: dict[str, list[str]] = {}
+    """Returns a partial schema in which the fields with these paths are text; None if one is inside a list or a map.
+
+    For `id` and `address.zip`, that is `id string, address struct<zip string, ...>, ...`.
+    """
+    # For each field of `parent`, the remainders of the paths inside it. An empty one names the field itself.
+    remainders: dict[str, list[str]] = {}
     for path in paths:
         # The name of a field can itself have a dot.
-        name, _, rest = (path, "", "") if (*parent, path) in types else path.partition(".")
-        inner.setdefault(name, []).append(rest)
+        name = path if (*parent, path) in types else path.partition(".")[0]
+        remainders.setdefault(name, []).append(path[len(name) + 1 :])
     fields = []
-    for name, rests in inner.items():
-        kind = "string"
-        if all(rests):
-            members = types.get((*parent, name)) == "struct" and _as_text(rests, types, (*parent, name))
-            if not members:
-                return None
-            kind = f"struct<{members}>"
-        fields.append(schema_field(name, kind))
+    for name, inside in remainders.items():
+        if "" in inside:
+            fields.append(schema_field(name, "string"))
+        elif types.get((*parent, name)) == "struct" and (members := _as_text(inside, types, (*parent, name))):
+            fields.append(schema_field(name, f"struct<{members}>"))
+        else:
+            return None
     return ", ".join([*fields, "..."])

@@ -1,17 +1,36 @@
-"""Plans the next records of a table, and lets the engine infer their types."""
+"""Step 2 of a commit's schema: plans the next records of a table, and lets the engine infer their types."""
 
 from __future__ import annotations
 
-from dataclasses import replace
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 
 from headwater._clients.types import Offsets
-from headwater._headwater import ExportPlan, TableColumns
+from headwater._headwater import ExportPlan, Inference, TableColumns
 from headwater._sources.names import ALL_FIELDS, SOURCE_TIME
 from headwater.lake._messages import quoted
-from headwater.lake._records.columns import RecordTypes, adapts_to_records, columns_to_read
+from headwater.lake._records.columns import columns_to_read, omits_unused_columns
 from headwater.lake._records.plans import Plans, at_time
 from headwater.lake._state.reading import BadRows
 from headwater.lake._state.state import State
+
+
+@dataclass(frozen=True)
+class RecordTypes:
+    """What the engine has found in the records of one commit."""
+
+    columns: TableColumns
+    # None if nothing was inferred.
+    inference: Inference | None
+    # The inferred fields of the values.
+    value_fields: Sequence[str]
+    # Those of `key` and `headers` that no record has, if the table omits unused columns.
+    unused: Sequence[str]
+    has_decoded_keys: bool
+    # Whether the table gets rows. The offsets of an aborted transaction bring none.
+    has_rows: bool
+    # The type of the first values, if `inference` does not have it.
+    record_type: str | None
 
 
 def next_records(
@@ -49,7 +68,7 @@ def types_of(records: ExportPlan, state: State, *, advances: bool = False) -> Re
         columns=columns,
         inference=inference,
         value_fields=records.value_schema.names if inference and records.value_schema else (),
-        unused=records.unused_columns if adapts_to_records(state) else (),
+        unused=records.unused_columns if omits_unused_columns(state) else (),
         has_decoded_keys=records.formats.key_format != "bytes",
         has_rows=advances and not (inference and inference.records == 0),
         record_type=records.first_record_type() if advances and "__type" not in columns.names else None,

@@ -10,6 +10,7 @@ from headwater._runtime.waits import interruptible
 from headwater._runtime.worker import Worker, is_temporary
 from headwater.lake._commits.transfer import Transfer
 from headwater.lake._messages import log, name_topic_in_messages
+from headwater.lake._workers.claim import choose_retention_group
 
 
 @dataclass(frozen=True)
@@ -53,7 +54,7 @@ class Round(Worker):
         if self._transfer.settings.is_one_of_many:
             name_topic_in_messages(self.name)
         if self._unclaimed_group:
-            self._transfer.claim(self._unclaimed_group)
+            self._transfer.retention_group = choose_retention_group(self._transfer, self._unclaimed_group)
         else:
             self._transfer.catch_up(is_following=self.is_following)
             self._result = CaughtUp()
