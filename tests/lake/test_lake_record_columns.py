@@ -86,3 +86,18 @@ def test_plain_text_is_stored_as_strings_until_a_value_is_binary(broker, topic, 
         headwater.export(topic, broker, tmp_path / "table")
         rows = pa.table(headwater.scan(topic, broker, lake=tmp_path / "table")).sort_by("offset")
         assert (rows["key"][0].as_py(), rows["value"].to_pylist()) == ("Oslo", expected)
+
+
+@pytest.mark.parametrize("name", ["__value_raw", "__value_error"])
+def test_a_column_of_bad_rows_may_be_named_beside_all_fields(directory, name):
+    options = {"columns": ["__fields", name], "value_format": "json"}
+    expected = {"n", "__value_error", "__value_raw"}
+    send(directory)
+    scanned = headwater.scan(directory.topic, directory.target, bad_rows="column", **options).to_arrow()
+    assert {*scanned.column_names} == expected
+    directory.export(bad_rows="column", **options)
+    # The table has stored `bad_rows`.
+    send(directory)
+    directory.export(**options)
+    assert stored_names(directory) == expected
+    assert directory.column("n") == [0, 1]
