@@ -28,7 +28,7 @@ class InferredType:
     @staticmethod
     def from_json(stored: JsonObject) -> InferredType:
         return InferredType(
-            kind=stored.get("as", stored["type"]),
+            kind=stored.get("as") or stored["type"],
             is_declared="as" in stored,
             fields=_by_name(stored["fields"]) if "fields" in stored else None,
             element=InferredType.from_json(stored["of"]) if "of" in stored else None,
