@@ -17,7 +17,7 @@ import pyarrow.parquet as pq
 import pytest
 from headwater import lake
 from headwater.errors import MisuseError
-from headwater.lake._tables import commit, file_writer, folders
+from headwater.lake._tables import commit, file_writer, folder_values
 from support.lakes import AWKWARD_TEXTS, Lake
 
 NULL = "__HIVE_DEFAULT_PARTITION__"
@@ -168,13 +168,13 @@ def test_values_that_cannot_have_their_own_folder(local: Lake, first: str, secon
 
 def test_too_many_values_create_no_file(local: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(file_writer, "TableFile", None)
-    local.send({"id": id} for id in range(folders.VALUES_MAX + 1))
+    local.send({"id": id} for id in range(folder_values.VALUES_MAX + 1))
     with pytest.raises(MisuseError, match="`id`: it has more than 1,000 values"):
         local.export(partition_by="id")
 
 
 def test_the_values_of_earlier_commits_count(local: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(folders, "VALUES_MAX", 2)
+    monkeypatch.setattr(folder_values, "VALUES_MAX", 2)
     for ids in ([1, 2], [2, 1, None]):
         local.send({"id": id} for id in ids)
         local.export(partition_by="id")

@@ -19,8 +19,9 @@ from headwater.lake._state.state import State
 from headwater.lake._stores.scratch import Scratch, scratch_directory
 from headwater.lake._tables.file_writer import Encoding, FileWriter, by_place
 from headwater.lake._tables.files import DataFile, NewFile, Place, replaced_files
-from headwater.lake._tables.folders import FolderValues, check_has_times, example_folder, show_their_types
-from headwater.lake._tables.stored_rows import Readers, count_bad, for_table
+from headwater.lake._tables.folder_values import FolderValues
+from headwater.lake._tables.folders import check_has_times, example_folder, names_reveal_types
+from headwater.lake._tables.stored_rows import Readers, count_bad, with_table_columns
 from headwater.lake._tables.table import EPOCH, Table
 
 FILE_BYTES_MAX = 256 << 20
@@ -87,17 +88,16 @@ class Commit:
         written = self._write(self._writer(), batches, file_bytes_max=None)
         if not written:
             # In a directory, a file without rows shows the types of the levels, which may have changed.
-            written = [self._writer().close(files[0].place) if self._table.lists_files else self._example_file()]
+            written = [self._writer().close(files[0].place) if self._table.lists_files else self._file_without_rows()]
         self.files += [replace(file, replaces=files) for file in written]
 
     def append(self, batches: Iterable[TableRows]) -> None:
         """Writes new rows to the files of their folders."""
         writer = self._writer(interleaves=bool(self._transaction.partitioner.key_columns))
         file_bytes_max = SMALL_BYTES_MAX if self._state.current else FILE_BYTES_MAX
-        self.files += self._write(writer, self._unexpired(batches), file_bytes_max)
+        self.files += self._write(writer, self._rows_to_append(batches), file_bytes_max)
         if not (self.files or self._table.lists_files) and self._leaves_no_file():
-            # Readers of a directory need at least one file, even if it has no rows.
-            self.files.append(self._example_file())
+            self.files.append(self._file_without_rows())
 
     def remove(self, files: Iterable[DataFile]) -> None:
         """Takes files out of the table. Call this before appending the rows that remain of them."""
@@ -118,17 +118,22 @@ class Commit:
             check_has_times(self._state, [file.folder for file in self.files if file.rows])
         gone = [*replaced_files(self.files), *self.removed]
         _check_replaceable(self._table, gone)
-        if self._state.partitioning.levels and not self._table.lists_files:
-            staying = {*self._table.files()} - {*gone}
-            folders = {file.folder for file in staying} | {file.folder for file in self.files}
-            if folders and not show_their_types(self._state, folders):
-                self.files.append(self._example_file())
+        if self._folders_mislead_readers(gone):
+            self.files.append(self._file_without_rows())
         try:
             self._transaction.commit(self.state_to_store(), self.files, self.removed)
         except ConflictError:
             with suppress(HeadwaterError, OSError):
                 self._discard()
             raise
+
+    def _folders_mislead_readers(self, gone: Sequence[DataFile]) -> bool:
+        """Returns whether readers of a directory would guess wrong types from its folders after this commit."""
+        if self._table.lists_files or not self._state.partitioning.levels:
+            return False
+        staying = {*self._table.files()} - {*gone}
+        folders = {file.folder for file in staying} | {file.folder for file in self.files}
+        return bool(folders) and not names_reveal_types(self._state, folders)
 
     def _discard(self) -> None:
         """Deletes the files of a rejected commit, which may have rows that the other writer has erased.
@@ -150,7 +155,7 @@ class Commit:
             coverage = coverage.with_flaw(Flaw.AMBIGUOUS_STRINGS)
         return replace(self._state, coverage=coverage)
 
-    def _unexpired(self, batches: Iterable[TableRows]) -> Iterator[TableRows]:
+    def _rows_to_append(self, batches: Iterable[TableRows]) -> Iterator[TableRows]:
         """Counts new rows, and yields those that have not expired, with the columns for their folders."""
         level = self._state.partitioning.time_level
         for rows in batches:
@@ -161,14 +166,16 @@ class Commit:
             self.bad_rows += count_bad(kept)
             self._has_ambiguous_strings = self._has_ambiguous_strings or kept.has_lookalikes()
             if kept:
-                yield for_table(kept, self._state, self._columns)
+                yield with_table_columns(kept, self._state, self._columns)
 
     def _leaves_no_file(self) -> bool:
+        """Returns whether a directory needs a file from this commit: it loses all, or is new and not partitioned."""
         if self.removed:
             return len(self.removed) == len(self._table.files())
         return not (self._table.state or self._state.partitioning.levels)
 
-    def _example_file(self) -> NewFile:
+    def _file_without_rows(self) -> NewFile:
+        """Writes a file that only shows the readers of a directory its columns and the types of its folders."""
         return self._writer().close(Place(example_folder(self._state)))
 
     def _writer(self, *, interleaves: bool = False) -> FileWriter:

@@ -28,23 +28,17 @@ NULL_BYTES_MAX = 64 << 20
 def read(
     table: Table, file: DataFile, columns: TableColumns, before: State, after: State, *, positions: range | None = None
 ) -> Generator[TableRows]:
-    """Yields the rows of a file of the state `before` with `columns`, which are some of those of `after`.
+    """Yields the rows of a file, converted to `columns`.
 
     Args:
+        columns: some of the columns of `after`.
+        before, after: the state that lists the file, and the same or a later one.
         positions: those of `file.positions` to read; by default, all.
     """
-
     migration = Migration(before.schema.inference, after.schema.inference)
-
-    def migrated(rows: TableRows) -> TableRows:
-        if before.schema.original_columns or before.partitioning.levels:
-            rows = rows.convert(before.columns)
-        if before.schema.original_columns:
-            rows = rows.renamed(before.fields)
-        return for_table(migration.rows(rows), after, columns)
-
-    is_outdated = migration.affects(after.fields)
-    stored = before.columns if is_outdated else columns
+    # If a newer schema changes the values, the migration needs all stored columns.
+    needs_migration = migration.affects(after.fields)
+    stored = before.columns if needs_migration else columns
     known = table.constants(file, before)
     constant_columns = select_columns(known.columns, stored.names)
     constants = [known.values[name] for name in constant_columns.names]
@@ -54,10 +48,10 @@ def read(
     with table.storage.open(file) as source:
         try:
             reader = TableReader(source.seek(0, os.SEEK_END), partial(_read_range, source), stored, rows_max, indexes)
-            batches = (rows.with_constants(constant_columns, constants) for rows in reader)
-            if is_outdated:
-                batches = (migrated(rows) for rows in batches)
-            for rows in batches:
+            for batch in reader:
+                rows = batch.with_constants(constant_columns, constants)
+                if needs_migration:
+                    rows = with_table_columns(migration.rows(_with_record_fields(rows, before)), after, columns)
                 yield rows.convert(columns, (before.record.topic, before.topic))
         except StorageError as error:
             raise error.reworded(f"cannot read `{file.path}`: {error.message}") from None
@@ -134,7 +128,14 @@ def inexact_fields(table: Table, before: State, after: State, names: Iterable[st
     return inexact
 
 
-def for_table(rows: TableRows, state: State, wanted: TableColumns) -> TableRows:
+def _with_record_fields(rows: TableRows, state: State) -> TableRows:
+    """Undoes `with_table_columns`."""
+    if state.schema.original_columns or state.partitioning.levels:
+        rows = rows.convert(state.columns)
+    return rows.renamed(state.fields) if state.schema.original_columns else rows
+
+
+def with_table_columns(rows: TableRows, state: State, wanted: TableColumns) -> TableRows:
     """Gives fields the names of their columns, and computes the `wanted` ones of the columns for folders."""
     if state.schema.original_columns:
         rows = rows.convert(state.fields).renamed(state.columns)
