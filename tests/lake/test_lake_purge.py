@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -63,7 +64,16 @@ def test_the_files_of_a_killed_export(
     assert owner.lake.scan(**owner.options)["n"].to_pylist() == [1]
 
 
-def test_the_manifests_of_a_killed_export_in_a_directory(new_lake: Any) -> None:
+@pytest.mark.parametrize("scheme", ["file:", ""])
+def test_other_spellings_of_a_local_folder(directory: Lake, tmp_path: Path, scheme: str) -> None:
+    owner = owner_of(directory, tmp_path, f"{scheme}{tmp_path.as_posix()}/files")
+    export_after_a_kill(owner.lake, partition_by="name", **owner.options)
+    purge(owner)
+    assert b"annabel" not in stored_bytes(tmp_path / "files")
+    assert owner.rows("n") == [(1,)]
+
+
+def test_the_manifests_of_a_killed_export_in_a_directory(new_lake: Callable[..., Lake]) -> None:
     table = new_lake("iceberg")
     table.send([{"name": "eve"}])
     table.export(partition_by="name")

@@ -84,7 +84,7 @@ def with_own_files(properties: dict[str, Any], storage_options: StorageOptions) 
 
 
 def local_path(location: str) -> Path | None:
-    path = Path(location.removeprefix("file://"))
+    path = Path(re.sub("^file:(//)?", "", location))
     return path if path.is_absolute() else None
 
 
