@@ -110,3 +110,27 @@ def test_a_commit_keeps_the_retention_of_the_main_branch(iceberg: Lake, retentio
     table = iceberg.iceberg()
     assert retention.items() <= table.refs()["main"].model_dump().items()
     assert len(table.snapshots()) == 3
+
+
+@pytest.mark.parametrize("deleter", ["property", "other program"])
+def test_a_slow_writer_does_not_reuse_a_deleted_version(
+    iceberg: Lake, deleter: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = Path(iceberg.iceberg().metadata_location)
+    metadata = json.loads(path.read_text())
+    metadata["properties"]["write.metadata.delete-after-commit.enabled"] = str(deleter == "property")
+    metadata["properties"]["write.metadata.previous-versions-max"] = "1"
+    path.write_text(json.dumps(metadata))
+
+    def export_and_commit(backend: Backend, *arguments: Any) -> Any:
+        monkeypatch.undo()
+        iceberg.send(3)
+        iceberg.export(commit_records=1)
+        if deleter == "other program":
+            for old in sorted(path.parent.glob("v*.metadata.json"))[:-2]:
+                old.unlink()
+        return backend.commit(*arguments)
+
+    monkeypatch.setattr(Backend, "commit", export_and_commit)
+    assert lake.erase(iceberg.to, "n = 0").rows == 1
+    assert iceberg.column() == [1, 2, 3, 4, 5, 6]

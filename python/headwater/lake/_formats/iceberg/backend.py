@@ -8,13 +8,11 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import IO, Any, cast
 
-from pyiceberg.catalog import delete_files
 from pyiceberg.io import FileIO
 from pyiceberg.table import Table as PyIcebergTable
-from pyiceberg.table import TableProperties, update
+from pyiceberg.table import update
 from pyiceberg.table.metadata import TableMetadata
 from pyiceberg.utils.concurrent import ExecutorFactory
-from pyiceberg.utils.properties import property_as_bool
 
 from headwater.errors import StorageError
 from headwater.lake._errors import ConflictError
@@ -78,7 +76,7 @@ class Backend(ABC):
 
     @abstractmethod
     def _send(self, base: PyIcebergTable, updates: Updates, denied: str) -> PyIcebergTable:
-        """Applies updates atomically, and returns `_committed`. `denied` is the hint if a right is missing."""
+        """Applies updates atomically, and returns the new version. `denied` is the hint if a right is missing."""
 
     def claim(self) -> None:
         """Reserves the location, before a transaction stores its first file."""
@@ -95,13 +93,6 @@ class Backend(ABC):
             denied += " and its columns, or choose the columns that it has with `columns`"
         # A requirement on the head also protects the snapshots to which someone is rolling the table back.
         return self._send(base, updates + unchanged_head(base.metadata), denied)
-
-    def _committed(self, base: PyIcebergTable, metadata: TableMetadata, location: str) -> PyIcebergTable:
-        """Returns the version after a commit, and deletes the earlier metadata if the table asks for that."""
-        if property_as_bool(metadata.properties, TableProperties.METADATA_DELETE_AFTER_COMMIT_ENABLED, False):
-            before = {each.metadata_file for each in base.metadata.metadata_log}
-            delete_files(base.io, before - {each.metadata_file for each in metadata.metadata_log}, "metadata")
-        return PyIcebergTable(base.name(), metadata, location, base.io, base.catalog, base.config)
 
     def with_credentials(self, table: PyIcebergTable, metadata: TableMetadata | None = None) -> PyIcebergTable:
         """Returns a copy of a version that has valid credentials, and optionally other metadata."""

@@ -10,12 +10,13 @@ from pathlib import Path
 from typing import Any
 
 from pyiceberg import exceptions
-from pyiceberg.catalog import Catalog
+from pyiceberg.catalog import Catalog, delete_files
 from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.io import FileIO
 from pyiceberg.serializers import FromInputFile
 from pyiceberg.table import Table as PyIcebergTable
 from pyiceberg.table import TableProperties, update
+from pyiceberg.utils.properties import property_as_bool
 
 from headwater.errors import MisuseError
 from headwater.lake._formats.iceberg.backend import Backend, IcebergStorage
@@ -106,7 +107,11 @@ class CatalogBackend(Backend):
         requirements = (*updates.requirements, update.AssertTableUUID(uuid=base.metadata.table_uuid))
         with self.conflict_if_outdated(base), self.errors("commit to", denied):
             response = for_commits(self._catalog).commit_table(base, requirements, updates.changes)
-            return self._committed(base, response.metadata, response.metadata_location)
+            metadata = response.metadata
+            if property_as_bool(metadata.properties, TableProperties.METADATA_DELETE_AFTER_COMMIT_ENABLED, False):
+                before = {each.metadata_file for each in base.metadata.metadata_log}
+                delete_files(base.io, before - {each.metadata_file for each in metadata.metadata_log}, "metadata")
+        return PyIcebergTable(base.name(), metadata, response.metadata_location, base.io, base.catalog, base.config)
 
     def own_data_files(self, table: PyIcebergTable) -> set[str]:
         return own_data_files(table)

@@ -82,8 +82,11 @@ class DirectoryBackend(Backend):
     def in_store(self, location: str) -> str:
         return location.removeprefix(f"{self.name}/")
 
+    def _versions(self) -> set[int]:
+        return set(map(_version, self.store.names("metadata", "v"))) - {0}
+
     def _newest(self) -> int:
-        return max(map(_version, self.store.names("metadata", "v")), default=0)
+        return max(self._versions(), default=0)
 
     def _table(self, metadata: TableMetadata, version: int) -> PyIcebergTable:
         location = f"{self.name}/{_file(version)}"
@@ -139,14 +142,24 @@ class DirectoryBackend(Backend):
             metadata = update.update_table_metadata(base.metadata, changes, metadata_location=location)
             # The write fails after any other commit, so the requirements need no check.
             self.store.write_if(_file(version), metadata.model_dump_json().encode(), None)
-            if self._newest() > previous + SNAPSHOTS_MAX:
-                # We are so far behind that this version had already been deleted, so the write did not conflict.
+            if self._may_be_reused(version):
                 self.store.delete(_file(version))
                 raise ConflictError
             self._update_hint()
             if version > SNAPSHOTS_MAX + 1:
                 self.store.delete(_file(version - SNAPSHOTS_MAX - 1))
-            return self._committed(base, metadata, f"{self.name}/{_file(version)}")
+            return self._table(metadata, version)
+
+    def _may_be_reused(self, version: int) -> bool:
+        """Returns whether a version may have been deleted before we wrote it, so that the write did not conflict.
+
+        The oldest versions are deleted first. We keep `SNAPSHOTS_MAX` of them, whatever the properties of the table
+        say, but another program may keep fewer.
+        """
+        stored = self._versions()
+        newest = max(stored, default=0)
+        lacks_base = version > 1 and version - 1 not in stored
+        return newest >= version + SNAPSHOTS_MAX or (newest > version and lacks_base)
 
     def own_data_files(self, table: PyIcebergTable) -> set[str]:
         return self.storage(table).own_paths()
@@ -155,8 +168,8 @@ class DirectoryBackend(Backend):
         # Deleting a file would let a slow writer commit its version again, which no reader would see.
         current = _version(basename(table.metadata_location))
         content = table.metadata.model_dump_json().encode()
-        for version in map(_version, self.store.names("metadata", "v")):
-            if 0 < version < current:
+        for version in self._versions():
+            if version < current:
                 self.store.write(_file(version), content)
 
 
