@@ -18,7 +18,10 @@ import polars as pl
 import pytest
 from headwater import lake
 from headwater.errors import AuthorizationError, CorruptRecordError, HeadwaterError
+from headwater.lake._commits.failures import FailureRecorder
+from headwater.lake._formats.detection import open_existing
 from headwater.lake._records.plans import Plans
+from headwater.lake._state.failure import Failure
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import Lake
 from support.server import headwater as command
@@ -181,3 +184,17 @@ def test_a_cluster_that_does_not_answer_fails_the_whole_status(directory: Lake) 
         address = stopped.bootstrap_servers
     with pytest.raises(HeadwaterError, match=address):
         lake.status(directory.to, address, config={"default.api.timeout.ms": 200})
+
+
+def test_an_old_error_is_cleared_after_an_outage(directory: Lake) -> None:
+    directory.send(1)
+    directory.export()
+    table, _ = open_existing(directory.to, None)
+    table.set_failure(Failure(directory.topic, "stopped", 0))
+    recorder = FailureRecorder(directory.topic)
+    with patch.object(table, "set_failure", side_effect=OSError), recorder.recording(table, is_unattended=True):
+        table.refresh()
+    assert lake.status(directory.to, directory.target)[0].error == "stopped"
+    with recorder.recording(table, is_unattended=True):
+        table.refresh()
+    assert lake.status(directory.to, directory.target)[0].error is None

@@ -38,7 +38,6 @@ class FailureRecorder:
                 self._store(table, ADDRESS.sub("…", _QUOTED.sub("…", without_values(error.message))))
             raise
         if self._may_have_error:
-            self._may_have_error = False
             self._store(table, None)
 
     def _store(self, table: Table, message: str | None) -> None:
@@ -50,3 +49,4 @@ class FailureRecorder:
             is_own = table.state is None or table.state.topic == self._topic
             if is_own and message != (earlier.message if earlier else None):
                 table.set_failure(Failure(self._topic, message, time.time_ns() // 1_000_000) if message else None)
+            self._may_have_error = message is not None
