@@ -79,3 +79,24 @@ def test_dead_letters_on_a_table_of_bytes_are_reported_once(directory: Lake) -> 
     with pytest.warns(RuntimeWarning, match="`dead_letters` has no effect") as caught:
         done = directory.export(value_format="bytes", dead_letters=f"{directory.topic}-dead", commit_records=2)
     assert (done.commits, len(caught)) == (2, 1)
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        *(("commit_records", value) for value in ("10", float("inf"), float("nan"), [1], 0)),
+        *(("zstd_level", value) for value in ("3", 3.0)),
+        *((name, 7) for name in ("exclude", "format", "partition_by", "dead_letters", "group", "drop")),
+        *((name, [7]) for name in ("exclude", "format", "partition_by", "retention")),
+    ],
+)
+def test_a_value_of_the_wrong_type(directory: Lake, name: str, value: object) -> None:
+    directory.send(1)
+    with pytest.raises(MisuseError, match=name):
+        directory.export(**{name: value})
+
+
+@pytest.mark.parametrize("count", [1e6, 10**30])
+def test_a_large_number_of_records_per_commit(directory: Lake, count: float) -> None:
+    directory.send(2)
+    assert directory.export(commit_records=count).commits == 1

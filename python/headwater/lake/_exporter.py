@@ -152,6 +152,7 @@ def export(
             Kafka, which lacks the setting.
         commit_records: the maximum number of records in one commit; default: 2,000,000, or all for a new local table.
         merge: merge small files into large ones; default: only while following, and not in a Parquet directory.
+            A table of the current state always merges them.
         retention: delete each period of `partition_by` this long after its last day, and leave out records of such
             periods. At least "1d"; default: keep all.
         zstd_level: compression level, from 1 to 22.

@@ -6,9 +6,11 @@
 from __future__ import annotations
 
 import inspect
+import math
 import os
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
+from numbers import Integral, Real
 from typing import Any, TypeVar
 
 from headwater._arguments.durations import Duration, seconds
@@ -157,8 +159,8 @@ def _check_target(to: object, read: ReadOptions) -> None:
         )
 
 
-def check_zstd_level(level: int) -> None:
-    if level not in range(1, 23):
+def check_zstd_level(level: object) -> None:
+    if not isinstance(level, Integral) or level not in range(1, 23):
         raise option_error("zstd_level", "must be a number from 1 to 22")
 
 
@@ -166,14 +168,20 @@ def option_error(name: str, problem: str, *mentioned: str) -> MisuseError:
     return MisuseError(f"`{name}` {problem}", arguments=dict.fromkeys([name, *mentioned]))
 
 
+def _is_count(value: object) -> bool:
+    return isinstance(value, Real) and 1 <= float(value) < math.inf
+
+
 def _check_options(read: ReadOptions, write: WriteOptions, *, is_offline: bool) -> None:
-    if write.commit_records is not None and not write.commit_records >= 1:
-        raise option_error("commit_records", "must be at least 1")
+    if write.commit_records is not None and not _is_count(write.commit_records):
+        raise option_error("commit_records", "must be at least 1, and a finite number")
     check_zstd_level(write.zstd_level)
     if write.retype and write.overwrite:
         raise option_error("retype", "does not apply together with `overwrite`", "overwrite")
     if write.dead_letters and read.bad_rows:
         raise option_error("bad_rows", "does not apply together with `dead_letters`", "dead_letters")
+    if not isinstance(write.dead_letters, str | None):
+        raise option_error("dead_letters", "must be the name of a topic")
     if not isinstance(write.group, str | None):
         raise option_error("group", "must be the name of a group")
     for name in ("dead_letters", "group", "hold_retention"):
