@@ -578,3 +578,30 @@ def test_what_wraps_a_field_does_not_hide_it(directory: Lake, value: Any, wrong:
 def test_a_filter_reaches_into_lists_and_variants(directory: Lake) -> None:
     directory.send([{"items": [{"sku": 1, "extra": extra}]} for extra in ({"a": 1}, 5)])
     assert directory.export(filter="items.0.sku = 1 and items.extra.a = 1").records == 1
+
+
+@pytest.mark.parametrize(
+    ("type", "rules", "problem"),
+    [
+        ("variant", {"drop": "user.email?"}, "cannot reach inside"),
+        ("map<string, string>", {"drop": "user.email?"}, "cannot reach inside"),
+        ("string", {"hash": "user.email?"}, "cannot reach inside"),
+        ("variant", {"drop": "name?"}, "has a key that is"),
+        ("map<string, string>", {"hash": "name?"}, "has a key that is"),
+    ],
+)
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+def test_a_new_rule_leaves_no_stored_value(directory: Lake, type: str, rules: dict[str, str], problem: str) -> None:
+    directory.send([{"user": {"email": EMAIL, "name": "Ann"}}])
+    directory.export(value_schema=f"user {type}, ...")
+    with pytest.raises(MisuseError, match=problem):
+        directory.export(**rules)
+    directory.export(drop="user")
+    assert EMAIL.encode() not in stored_bytes(directory.to)
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+def test_a_new_rule_inside_a_column_without_values(directory: Lake) -> None:
+    directory.send([{"user": None}])
+    directory.export(value_schema="user variant, ...")
+    assert directory.export(drop="user.email?").commits == 1

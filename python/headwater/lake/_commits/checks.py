@@ -13,7 +13,6 @@ from headwater.lake._state.partitioning import Partitioning
 from headwater.lake._state.reading import Reading
 from headwater.lake._state.run_options import check_unchanged
 from headwater.lake._state.state import State
-from headwater.lake._tables.stored_rows import Readers
 from headwater.lake._tables.table import Table
 
 
@@ -117,17 +116,6 @@ def check_key_fields(before: State, after: State) -> None:
             hint="keep the names of the fields; if the producer has changed its keys, export to a new table",
             arguments={"key_schema": None},
         )
-
-
-def check_no_stored_copies(table: Table, before: State, after: State) -> None:
-    """Gives the stored rows the check that new records get, because a copy would outlive the dropped field."""
-    # Only rules need pyarrow.
-    from headwater.lake._rules.copies import check_no_copies
-
-    for file in table.files():
-        with Readers(table) as readers:
-            for rows in readers.fields(file, before):
-                check_no_copies(rows, after)
 
 
 def check_has_periods(table: Table, state: State) -> None:

@@ -35,17 +35,9 @@ class RowFilter:
 
     def _with_rules(self, rows: TableRows) -> TableRows:
         # Only rules need pyarrow.
-        from headwater.lake._rules import bad_rows, copies, masking
+        from headwater.lake._rules.rows import apply_rules
 
-        state = self._state
-        if self._send:
-            rows = self._without_dead_letters(bad_rows.with_bad_rows_marked(rows, state))
-        else:
-            bad_rows.check_no_bad_rows(rows, state)
-        if not rows:
-            return rows
-        copies.check_no_copies(rows, state)
-        return masking.masked(rows, state.reading.rules, state.fields)
+        return apply_rules(rows, self._state, self._without_dead_letters if self._send else None)
 
     def _without_dead_letters(self, rows: TableRows) -> TableRows:
         if self._send is None:

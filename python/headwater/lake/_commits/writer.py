@@ -67,8 +67,11 @@ class Writer:
         table = pending.table
         after = pending.after
         check_columns(table, after)
-        if table.state and pending.dropped_fields:
-            checks.check_no_stored_copies(table, pending.before, after)
+        if table.state and after.reading.rules.paths - table.state.reading.rules.paths:
+            # Only rules need pyarrow.
+            from headwater.lake._rules.rows import check_stored_rows
+
+            check_stored_rows(table, pending.before, after)
         if not self._send_dead_letters:
             check_fits(pending.records, after)
         check_levels(after, is_new=table.state is None)

@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 from headwater._headwater import TableColumns, TableRows
 from headwater._sources.names import DECODED, VALUE_ERRORS
 from headwater.errors import CorruptRecordError
-from headwater.lake._rules.checks import ARGUMENTS, similar_names
+from headwater.lake._rules.checks import ARGUMENTS, rule_error, similar_names
 from headwater.lake._rules.fields import Field, walk
 from headwater.lake._rules.hashes import hashed_fields
 from headwater.lake._state.rules import ADDRESS
@@ -29,6 +29,12 @@ def check_no_bad_rows(rows: TableRows, state: State) -> None:
         place = f"{state.topic}-{batch[DECODED.partition][row]}: the record at offset {batch[DECODED.offset][row]}"
         hint = "`dead_letters` sends such records to a topic; otherwise add the field to `drop`"
         raise CorruptRecordError(f"{place} is bad: {reasons[row]}", hint=hint, arguments=ARGUMENTS)
+
+
+def check_no_stored_keys(rows: TableRows, state: State) -> None:
+    """Raises a `MisuseError` if rows of the table have a private key."""
+    if reasons := _reasons(pa.record_batch(rows), state):
+        raise rule_error(f"in a stored row, {reasons[min(reasons)]}", "add that field to `drop` or to `keep`")
 
 
 def with_bad_rows_marked(rows: TableRows, state: State) -> TableRows:

@@ -22,15 +22,22 @@ def masked(rows: TableRows, rules: Rules, stored: TableColumns) -> TableRows:
     """Returns the rows for a table with the `stored` fields. Raises an error if a rule cannot be applied."""
     found = rows.columns
     # A later entry replaces an earlier one.
-    changes: dict[str, _Change] = {}
-    for path in field_paths(found, of_types=_OPAQUE_TYPES):
-        if rules.removes_part_of(path):
-            changes[path] = partial(_if_empty, path=path)
+    changes = _unreachable(found, rules)
     for path, field in hashed_fields(found, rules, stored).items():
         changes[path] = partial(field.hashed, rules=rules)
     for path in [*filter(rules.drops, field_paths(found)), *rules.new_addresses(found, stored)]:
         changes[path] = _removed
     return _changed_rows(rows, changes)
+
+
+def check_reachable(rows: TableRows, rules: Rules) -> None:
+    """Raises the error of `masked` for a rule that names a field inside a value without columns."""
+    _changed_rows(rows, _unreachable(rows.columns, rules))
+
+
+def _unreachable(found: TableColumns, rules: Rules) -> dict[str, _Change]:
+    entered = filter(rules.removes_part_of, field_paths(found, of_types=_OPAQUE_TYPES))
+    return {path: partial(_if_empty, path=path) for path in entered if not rules.removes(path)}
 
 
 def masked_columns(columns: TableColumns, rules: Rules, stored: TableColumns) -> TableColumns:
