@@ -90,7 +90,6 @@ def test_bad_rows(directory: Lake) -> None:
     of_ann = [
         f'{{"email": "{EMAIL}", "i',
         f'[{{"email":"{EMAIL}"}}]',
-        f"login of {EMAIL}.",
         f'{{"email": ["{EMAIL}"]}}',
     ]
     others = [f"login of jo{EMAIL}", f"{EMAIL}.au", f'{{"email": "bob", "n": "{EMAIL}"}}', '[{"id": 70, "qty": 7}]']
@@ -159,7 +158,10 @@ def test_a_table_of_bytes_and_a_table_of_originals(new_lake: Callable[..., Lake]
     raw = new_lake()
     send_text(raw, json.dumps(ANN), json.dumps(BOB), f"login of {EMAIL}")
     raw.export(value_format="bytes")
-    assert lake.erase(raw.to, OF_ANN).rows == 2
+    with pytest.raises(MisuseError, match="not as a field: b'login of"):
+        lake.erase(raw.to, OF_ANN)
+    assert lake.erase(raw.to, f'$ ~ "login of {EMAIL}"').rows == 1
+    assert lake.erase(raw.to, OF_ANN).rows == 1
     selected = new_lake()
     selected.send([ANN, BOB])
     selected.export(columns=["n"], original_values=True)
@@ -327,7 +329,9 @@ def test_a_part_of_a_text_does_not_match_a_bad_row(directory: Lake) -> None:
     send_text(directory, '{"name": "Ann Smith", "n', "a text, without a name", json.dumps(json.dumps({"name": "Ann"})))
     directory.export()
     assert lake.erase(directory.to, 'name = ""').rows == 1
-    assert lake.erase(directory.to, "name = Ann").rows == 3
+    with pytest.raises(MisuseError, match=r'not as a field: .*"Ann Smith", "n'):
+        lake.erase(directory.to, "name = Ann")
+    assert lake.erase(directory.to, "name = Ann and __offset != 4").rows == 3
     assert len(directory.read()) == 7
 
 
@@ -348,6 +352,14 @@ def test_a_part_of_a_text_does_not_match_a_bad_row(directory: Lake) -> None:
         (json.dumps({"n": "x", "seller": json.dumps({"id": 7})}), "id = 7"),
         ('"id": 7}, "n": 1}', "id = 7"),
         (f'{{"email": "bob", "from": "{EMAIL}", "', OF_ANN),
+        (f"login of {EMAIL}.", OF_ANN),
+        (f"bob,invited,{EMAIL}", OF_ANN),
+        ("GET /?to=ann%40example.com", OF_ANN),
+        (f"\0\0\0\0\1x{EMAIL}Oslo", OF_ANN),
+        (f'{{"n": "x", "email": {{"{EMAIL}": 1}}}}', OF_ANN),
+        ('{"n": "x", "id": 7, "id": 8}', "id = 7"),
+        (json.dumps({"n": "x", "payload": '{"id": 7'}), "id = 7"),
+        pytest.param("[" * 100_000 + '{"id": 7}', "id = 7", id="deep"),
     ],
 )
 def test_a_row_that_may_be_of_someone_else_stops_an_erasure(directory: Lake, raw: str, condition: str) -> None:
@@ -388,3 +400,26 @@ def test_cut_bytes_in_a_table_of_bytes(directory: Lake) -> None:
         lake.erase(directory.to, "id = 7")
     assert lake.erase(directory.to, r'id = 7 and $ != null and $ != "{\"id\": 7"').rows == 1
     assert pq.read_table(directory.to)["value"].to_pylist() == [b'{"id": 7']
+
+
+def test_escapes_do_not_hide_a_value(directory: Lake) -> None:
+    directory.send([{"name": "Bob"}])
+    directory.export(bad_rows="column")
+    row = r'{"n\u0061me": "\u00C9\u002B\/\uD83D\uDE00"}'
+    shapes = [f'{{"n": "x", "after": {row}}}', f'{{"after": {row},', json.dumps({"n": "x", "payload": row})]
+    send_text(directory, *shapes)
+    directory.export()
+    condition = 'name = "É+/😀"'
+    assert lake.erase(directory.to, condition).rows == len(shapes)
+    send_text(directory, f"received {row}")
+    directory.export()
+    with pytest.raises(MisuseError, match="to keep such records"):
+        lake.erase(directory.to, condition)
+
+
+def test_a_number_in_another_spelling(directory: Lake) -> None:
+    directory.send([{"id": 8}])
+    directory.export(bad_rows="column")
+    send_text(directory, *(f'{{"n": "x", "after": {{"id": {id}}}}}' for id in ("7.0", "0.7e1", '"07"', "7.01")))
+    directory.export()
+    assert lake.erase(directory.to, "id = 7").rows == 2

@@ -9,8 +9,8 @@ from contextlib import contextmanager, suppress
 
 from headwater.errors import HeadwaterError, MisuseError
 from headwater.lake._records.engine_text import without_values
+from headwater.lake._rules.names import ADDRESS
 from headwater.lake._state.failure import Failure
-from headwater.lake._state.rules import ADDRESS
 from headwater.lake._tables.table import Table
 
 # Messages have names in backticks, and values in quotes. No erasure would find a value in a stored message.

@@ -74,10 +74,8 @@ class _Converter:
     def convert(self, rows: TableRows) -> TableRows:
         if not self._hashed:
             return self._retyping.rows(self._migration.rows(rows))
-        from headwater.lake._rules.masking import overlaid
-
         plain = rows.convert(self.before.fields.without(self._hashed))
-        return overlaid(rows, self._retyping.rows(self._migration.rows(plain)))
+        return _overlaid(rows, self._retyping.rows(self._migration.rows(plain)))
 
     def repairs(self, table: Table, file: DataFile) -> bool:
         """Returns whether a file would have fewer bad rows."""
@@ -162,9 +160,20 @@ def _stored_fields(state: State, retyped: TableColumns) -> TableColumns:
     fields = columns_after_rules(retyped, state.reading.rules, state.fields)
     if not _hashed_columns(state):
         return fields
-    from headwater.lake._rules.masking import overlaid_columns
+    from headwater.lake._rules.masking import no_rows
 
-    return overlaid_columns(state.fields, fields)
+    return _overlaid(no_rows(state.fields), no_rows(fields)).columns
+
+
+def _overlaid(rows: TableRows, changed: TableRows) -> TableRows:
+    """Returns `rows` with the columns of `changed`, which replace those of the same name."""
+    # Only hashed columns need pyarrow.
+    import pyarrow as pa
+
+    batches = [pa.record_batch(rows), pa.record_batch(changed)]
+    fields = {field.name: field for batch in batches for field in batch.schema}
+    arrays = {name: batch[name] for batch in batches for name in batch.column_names}
+    return TableRows(pa.record_batch(list(arrays.values()), schema=pa.schema(list(fields.values()))))
 
 
 def _hashed_columns(state: State) -> list[str]:

@@ -13,8 +13,9 @@ from headwater._headwater import Plan, TableColumns
 from headwater._runtime.waits import interruptible, waiting
 from headwater.errors import HeadwaterError, MisuseError
 from headwater.lake._commits.transfer import Transfer
+from headwater.lake._rules.names import unreachable_error
 from headwater.lake._rules.options import Rule
-from headwater.lake._state.rules import field_paths, unreachable_error
+from headwater.lake._state.rules import field_paths
 from headwater.lake._state.run_options import engine_options
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import SLOW_SECONDS

@@ -1,1 +1,1 @@
-"""`erase.py` deletes the rows that `matching.py` finds, with `raw_search.py` for bytes that are not decoded."""
+"""`erase.py` deletes the rows that `matching.py` finds, with tests from `compiler.py` and with `raw_search.py`."""

@@ -10,21 +10,21 @@ commit if only the deleted rows had a value in it.
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from headwater._headwater import TableRows
+from headwater._headwater import FieldFilter, TableRows
 from headwater._process.extras import require
 from headwater._runtime.waits import interruptible, watched
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._commits.retention import prune
+from headwater.lake._erase.raw_search import mentions
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.detection import Location, open_existing
 from headwater.lake._messages import log
+from headwater.lake._rules.names import ADDRESS, address_fields
 from headwater.lake._rules.schema import without_fields
-from headwater.lake._state.rules import address_fields
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import storage_errors
 from headwater.lake._tables.commit import Commit, commit_nothing, committing
@@ -94,42 +94,12 @@ def erase(
                 found = until_no_conflict(opened, eraser.find).rows
             else:
                 prune(opened)
-                found = _erase_and_purge(opened, eraser) if purge else eraser.erase()
+                found = eraser.erase_and_purge() if purge else eraser.erase()
                 eraser.check_address_is_gone()
             has_history = opened.lists_files and (dry_run or not purge)
             return Erasure(sum(found.values()), len(found), has_history)
 
     return watched("erase", erase_all, log)
-
-
-def _erase_and_purge(table: Table, eraser: _Eraser) -> dict[DataFile, int]:
-    found = change_newest(table, eraser.commit)
-    # List the files before an empty commit. Those that no version lists afterwards are either left from a crash, or
-    # belong to another writer's commit, which ours has made fail. So they are safe to delete.
-    try:
-        stored = table.own_files()
-    except StorageError as error:
-        _delete_history(table)
-        done = "the rows are erased and the earlier versions deleted, but files of killed exports can still have them"
-        raise error.reworded(f"{done}: {error.message}") from None
-    _delete_history(table)
-    until_no_conflict(table, lambda: table.delete_unlisted(stored))
-    return found
-
-
-def _delete_history(table: Table) -> None:
-    _commit_nothing(table)
-    change_newest(table, table.delete_history)
-
-
-def _commit_nothing(table: Table) -> None:
-    """Adds a version without the folder names and statistics of removed files, which the one before it still has."""
-
-    def attempt() -> None:
-        table.check_no_gap()
-        commit_nothing(table)
-
-    change_newest(table, attempt)
 
 
 class _Found(NamedTuple):
@@ -164,15 +134,14 @@ class _Eraser:
             raise MisuseError(f"the table `{self._table.name}` was deleted")
         return self._table.state
 
-    @property
-    def _matcher(self) -> Matcher:
-        from headwater.lake._erase.matching import Matcher
+    def _compile_filter(self) -> Matcher:
+        from headwater.lake._erase.compiler import Compiler
 
-        return Matcher(self._filter, self._state)
+        return Compiler(self._filter, self._state).matcher()
 
     def find(self) -> _Found:
         """Searches the loaded version."""
-        matcher = self._matcher
+        matcher = self._compile_filter()
         addresses = address_fields(self._state.fields)
         files = self._table.files()
         for file in files:
@@ -198,33 +167,53 @@ class _Eraser:
 
     def check_address_is_gone(self) -> None:
         """Raises a `MisuseError` if the metadata of the table still has the email address of the filter."""
-        from headwater.lake._erase.matching import address_of
-
-        address = address_of(self._filter)
-        if address is None:
+        (_, operator, address, _), *others = FieldFilter(self._filter).conditions
+        if others or operator not in ("=", "==") or not ADDRESS.fullmatch(address):
             return
         for names in address_fields(self._state.fields).values():
-            if _has_word(names[-1], address):
+            if mentions(names[-1], address):
                 path = ".".join(map(json.dumps, names))
                 hint = f"erase these rows too, with `{path} != null`, or drop `{names[0]}` in an export"
                 raise MisuseError(f"the rows are erased, but other rows have the field `{path}`", hint=hint)
-        if _has_word(json.dumps(self._state.to_json()["reading"]), address):
+        if mentions(json.dumps(self._state.to_json()["reading"]), address):
             problem = "the rows are erased, but the options of the table, such as its filter, have this address"
             raise MisuseError(problem, hint="export to a new table without it")
 
     def erase(self) -> dict[DataFile, int]:
         """Deletes the matching rows, and returns their number in each file."""
-        found = change_newest(self._table, self.commit)
-        if self._has_emptied_folder(found):
-            _commit_nothing(self._table)
+        found = change_newest(self._table, self._attempt)
+        remaining = until_no_conflict(self._table, self._table.files)
+        emptied_folders = {file.folder for file in found} - {file.folder for file in remaining}
+        if emptied_folders and self._state.partitioning.levels:
+            change_newest(self._table, self._add_clean_version)
         return found
 
-    def _has_emptied_folder(self, found: Mapping[DataFile, int]) -> bool:
-        remaining = until_no_conflict(self._table, self._table.files)
-        folders = {file.folder for file in found} - {file.folder for file in remaining}
-        return bool(folders and self._state.partitioning.levels)
+    def erase_and_purge(self) -> dict[DataFile, int]:
+        """Also deletes the earlier versions, and the files that none lists."""
+        table = self._table
+        found = change_newest(table, self._attempt)
+        # List the files before an empty commit. Those that no version lists afterwards are either left from a crash, or
+        # belong to another writer's commit, which ours has made fail. So they are safe to delete.
+        try:
+            stored = table.own_files()
+        except StorageError as error:
+            self._delete_history()
+            done = "the rows are erased and the earlier versions deleted"
+            raise error.reworded(f"{done}, but files of killed exports can still have them: {error.message}") from None
+        self._delete_history()
+        until_no_conflict(table, lambda: table.delete_unlisted(stored))
+        return found
 
-    def commit(self) -> dict[DataFile, int]:
+    def _delete_history(self) -> None:
+        change_newest(self._table, self._add_clean_version)
+        change_newest(self._table, self._table.delete_history)
+
+    def _add_clean_version(self) -> None:
+        """Adds a version without the folder names and statistics of removed files, which the last one still has."""
+        self._table.check_no_gap()
+        commit_nothing(self._table)
+
+    def _attempt(self) -> dict[DataFile, int]:
         """Makes one attempt of `erase` on the loaded version. May raise `ConflictError`."""
         table = self._table
         found = self.find()
@@ -259,10 +248,6 @@ class _Eraser:
         return found
 
     def _remaining(self, commit: Commit, files: list[DataFile]) -> Iterator[TableRows]:
-        matcher = self._matcher
+        matcher = self._compile_filter()
         for file in files:
             yield from map(matcher.without_matches, commit.readers.fields(file, self._state))
-
-
-def _has_word(text: str, address: str) -> bool:
-    return bool(re.search(rf"(?<![\w.-]){re.escape(address)}(?![\w-]|\.\w)", text, re.IGNORECASE))

@@ -7,6 +7,7 @@
     copies     each remaining field: does it contain a removed one?          stops the commit
     masking    drops and hashes, with `hashes.py`                            the rows of the table
 
+`rows.py` runs the last three on new rows, and checks the stored rows when a table gets a new rule.
 A query with `lake=` stores nothing, and only needs `masking`. `schema.py` applies the rules to the stored columns.
 The last three steps and `fields.py`, which flattens rows for them, need pyarrow. Import them only if there are rules.
 """

@@ -14,10 +14,9 @@ import pyarrow.compute as pc
 from headwater._headwater import TableColumns, TableRows
 from headwater._sources.names import DECODED, VALUE_ERRORS
 from headwater.errors import CorruptRecordError
-from headwater.lake._rules.checks import ARGUMENTS, rule_error, similar_names
 from headwater.lake._rules.fields import Field, walk
 from headwater.lake._rules.hashes import hashed_fields
-from headwater.lake._state.rules import ADDRESS
+from headwater.lake._rules.names import ADDRESS, ARGUMENTS, new_addresses, rule_error, similar_names
 from headwater.lake._state.state import State
 
 
@@ -60,7 +59,7 @@ def _problems(batch: pa.RecordBatch, state: State) -> Iterator[tuple[pa.Array, s
     rules = state.reading.rules
     found = TableColumns(batch.schema)
     hashed = hashed_fields(found, rules, state.fields)
-    addresses = rules.new_addresses(found, state.fields)
+    addresses = new_addresses(rules, found, state.fields)
     private = f"(?:{similar_names(rules)}|{ADDRESS.pattern})"
     for field in walk(batch, skips_inside=lambda path: rules.removes(path) or path in addresses):
         path, values, rows = field

@@ -11,17 +11,11 @@ from headwater._headwater import FieldFilter
 from headwater._sources.names import ACTION, DECODED, KEY_ERRORS, VALUE_ERRORS
 from headwater.errors import MisuseError
 from headwater.lake._messages import listed
+from headwater.lake._rules.names import ARGUMENTS, CHOICE, RAW_COLUMNS, rule_error, similar_names
 from headwater.lake._state.rules import Rules, field_names, field_paths, filtered_field
 from headwater.lake._state.state import State
 from headwater.lake._tables.stored_rows import Readers
 from headwater.lake._tables.table import Table
-
-# The columns with a whole key or value, or with a reason that quotes a part of it.
-RAW_COLUMNS = (DECODED.value, "__key_bytes", *VALUE_ERRORS, *KEY_ERRORS)
-ARGUMENTS = dict.fromkeys(
-    ["drop", "hash", "keep", "filter", "columns", "original_values", "value_format", "exclude", "dead_letters"]
-)
-_CHOICE = "add it to `drop` or `hash`, or to `keep` if the table may store it"
 
 
 def check_columns(table: Table, after: State) -> None:
@@ -42,13 +36,8 @@ def _check_applicable(state: State) -> None:
     if not state.is_provisional and not state.reading.has_fields:
         hint = "name their `value_format`, limit the rules to other topics with `TOPIC:`, or `exclude` this one"
         raise rule_error("`drop` and `hash` need values with fields, but these have none", hint)
-    identity = [
-        DECODED.partition,
-        DECODED.offset,
-        DECODED.timestamp,
-        ACTION,
-        *([DECODED.key] if state.is_current_state else []),
-    ]
+    key = [DECODED.key] if state.is_current_state else []
+    identity = [DECODED.partition, DECODED.offset, DECODED.timestamp, ACTION, *key]
     if needed := [name for name in identity if state.reading.rules.removes_part_of(name)]:
         raise rule_error(f"`drop` and `hash` do not apply to `{needed[0]}`", None)
     if dropped := [name for name in state.partitioning.sources if state.reading.rules.drops(name)]:
@@ -94,10 +83,8 @@ def _check_no_raw_columns(state: State) -> None:
 
 def _check_no_stored_field_is_hashed(stored: State, rules: Rules) -> None:
     """A column must not mix values and hashes."""
-    paths = [
-        path for path in field_paths(stored.fields) if rules.hashes(path) and not stored.reading.rules.hashes(path)
-    ]
-    if paths:
+    was_hashed = stored.reading.rules.hashes
+    if paths := [path for path in filter(rules.hashes, field_paths(stored.fields)) if not was_hashed(path)]:
         raise rule_error(f"the table already has `{min(paths)}` without a hash", "`drop` it, or export to a new table")
 
 
@@ -121,7 +108,7 @@ def _check_key_and_headers(state: State) -> None:
     """These often have a field in another encoding, which no comparison finds. Naming one in `columns` also counts."""
     rules = state.reading.rules
     unnamed = {*state.fields.names} - {*(state.reading.columns.chosen or ())}
-    hints = {DECODED.key: _CHOICE, DECODED.headers: "add it to `drop`, or to `keep` if the table may store it"}
+    hints = {DECODED.key: CHOICE, DECODED.headers: "add it to `drop`, or to `keep` if the table may store it"}
     if state.is_current_state:
         hints[DECODED.key] = "the current state needs it as it is, so add it to `keep`, or export the records instead"
     for name, hint in hints.items():
@@ -136,15 +123,3 @@ def _check_similar_names(state: State) -> None:
         path = ".".join(parts)
         if similar.fullmatch(parts[-1]) and not rules.applies_to(path):
             raise rule_error(f"the records also have `{path}`, whose name is that of a dropped or hashed field")
-
-
-def similar_names(rules: Rules) -> str:
-    """Returns a regular expression for Python and Arrow. For `user.email`, it matches `Email` and `e-mail` too."""
-    names = {rule.rpartition(".")[2] for rule in rules.paths}
-    patterns = ["[-_ ]?".join(filter(str.isalnum, name)) for name in sorted(names) if not name.startswith("__")]
-    nothing = r"[^\s\S]"
-    return f"(?i:{'|'.join(patterns) or nothing})"
-
-
-def rule_error(problem: str, hint: str | None = _CHOICE) -> MisuseError:
-    return MisuseError(problem, hint=hint, arguments=ARGUMENTS)

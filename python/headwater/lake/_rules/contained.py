@@ -28,7 +28,8 @@ _SEARCHES_MAX = 32
 SEPARATOR = b"\0"
 
 _IGNORED = b" \t\r\n-_+()[]"
-_JSON_ESCAPE = re.compile(rb"\\+(?:u([0-9a-fA-F]{4})|([nrt]))?")
+# Consecutive `\u` escapes can be one character. JSON inside a string has several backslashes.
+_JSON_ESCAPE = re.compile(rb"(?P<units>(?:\\++u[0-9a-fA-F]{4})+)|\\+(?P<space>[nrt])?")
 # A word, a number or any other byte. A hash is one word, because its digits can equal a number by chance.
 _TOKEN = re.compile(rb"\b[0-9a-f]{12,}\b|[a-z]+|\d+(?:\.\d+)*|[^%s]" % re.escape(_IGNORED))
 
@@ -51,7 +52,7 @@ class ValueIndex:
     def is_any_in(self, text: bytes) -> bool:
         if not self._values:
             return False
-        tokens = _TOKEN.findall(_folded(text))
+        tokens = _TOKEN.findall(folded(text))
         compact = b"".join(tokens)
         edges = set(accumulate(map(len, tokens), initial=0))
         return any(
@@ -68,10 +69,10 @@ def may_contain(texts: bytes, values: bytes) -> bool:
 
 
 def _compact(text: bytes) -> bytes:
-    return _folded(text).translate(None, _IGNORED)
+    return folded(text).translate(None, _IGNORED)
 
 
-def _folded(text: bytes) -> bytes:
+def folded(text: bytes) -> bytes:
     """Returns a text in lower case and without escapes."""
     if b"\\" in text:
         text = _JSON_ESCAPE.sub(_unescaped, text)
@@ -84,6 +85,6 @@ def _folded(text: bytes) -> bytes:
 
 
 def _unescaped(escape: re.Match[bytes]) -> bytes:
-    if escape[1]:
-        return chr(int(escape[1], 16)).encode(errors="replace")
-    return b" " if escape[2] else b""
+    if units := escape["units"]:
+        return bytes.fromhex(units.translate(None, b"\\u").decode()).decode("utf-16-be", "replace").encode()
+    return b" " if escape["space"] else b""

@@ -9,7 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from headwater._headwater import TableRows
-from headwater.lake._rules.checks import RAW_COLUMNS
+from headwater.lake._rules.names import RAW_COLUMNS
 
 
 class Field(NamedTuple):

@@ -12,7 +12,8 @@ import pyarrow.compute as pc
 
 from headwater._headwater import TableColumns
 from headwater.errors import CorruptRecordError
-from headwater.lake._state.rules import Rules, digest, field_paths
+from headwater.lake._rules.options import digest, given_secret
+from headwater.lake._state.rules import Rules, field_paths
 
 # Stands for a value that a change event leaves unchanged. The current state replaces it with the stored hash.
 _PLACEHOLDER = "__debezium_unavailable_value"
@@ -110,6 +111,6 @@ def _digests(texts: pa.Array, rules: Rules) -> pa.Array:
     distinct = pc.dictionary_encode(texts)
     values = distinct.dictionary.to_pylist()
     # A query without new values needs no secret.
-    secret = rules.secret() if values else b""
+    secret = given_secret(rules.fingerprint) if values else b""
     digests = [_PLACEHOLDER if value == _PLACEHOLDER.encode() else digest(secret, value) for value in values]
     return pa.array(digests, pa.string()).take(distinct.indices)

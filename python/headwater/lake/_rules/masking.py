@@ -10,7 +10,8 @@ import pyarrow as pa
 from headwater._headwater import TableColumns, TableRows
 from headwater.errors import MisuseError
 from headwater.lake._rules.hashes import hashed_fields
-from headwater.lake._state.rules import Rules, field_paths, unreachable_error
+from headwater.lake._rules.names import new_addresses, unreachable_error
+from headwater.lake._state.rules import Rules, field_paths
 
 # Returns the new values of a field; None to remove it.
 _Change = Callable[[pa.Array], "pa.Array | None"]
@@ -25,7 +26,7 @@ def masked(rows: TableRows, rules: Rules, stored: TableColumns) -> TableRows:
     changes = _unreachable(found, rules)
     for path, field in hashed_fields(found, rules, stored).items():
         changes[path] = partial(field.hashed, rules=rules)
-    for path in [*filter(rules.drops, field_paths(found)), *rules.new_addresses(found, stored)]:
+    for path in [*filter(rules.drops, field_paths(found)), *new_addresses(rules, found, stored)]:
         changes[path] = _removed
     return _changed_rows(rows, changes)
 
@@ -49,26 +50,14 @@ def masked_columns(columns: TableColumns, rules: Rules, stored: TableColumns) ->
             hint=f"hash its fields, as in `{min(paths)}.FIELD`, or drop it",
             arguments={"hash": None},
         )
-    return masked(_no_rows(columns), rules, stored).columns if columns.names else columns
+    return masked(no_rows(columns), rules, stored).columns if columns.names else columns
 
 
 def columns_without(columns: TableColumns, paths: Iterable[str]) -> TableColumns:
-    return _changed_rows(_no_rows(columns), dict.fromkeys(paths, _removed)).columns
+    return _changed_rows(no_rows(columns), dict.fromkeys(paths, _removed)).columns
 
 
-def overlaid(rows: TableRows, changed: TableRows) -> TableRows:
-    """Returns `rows` with the columns of `changed`, which replace those of the same name."""
-    batches = [pa.record_batch(rows), pa.record_batch(changed)]
-    fields = {field.name: field for batch in batches for field in batch.schema}
-    arrays = {name: batch[name] for batch in batches for name in batch.column_names}
-    return TableRows(pa.record_batch(list(arrays.values()), schema=pa.schema(list(fields.values()))))
-
-
-def overlaid_columns(columns: TableColumns, changed: TableColumns) -> TableColumns:
-    return overlaid(_no_rows(columns), _no_rows(changed)).columns
-
-
-def _no_rows(columns: TableColumns) -> TableRows:
+def no_rows(columns: TableColumns) -> TableRows:
     schema = pa.schema(columns)
     # Unlike a conversion of `[]`, this can create a nested `variant`.
     return TableRows(pa.record_batch([pa.nulls(0, field.type) for field in schema], schema=schema))

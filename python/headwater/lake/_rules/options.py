@@ -1,7 +1,9 @@
-"""The options `drop`, `hash`, `keep` and `filter`, each of whose rules can be limited to some topics."""
+"""What the user gives: `drop`, `hash`, `keep` and `filter`, each for some topics, and the secret of the hashes."""
 
 from __future__ import annotations
 
+import hmac
+import os
 import re
 from collections.abc import Sequence
 from typing import Literal, NamedTuple
@@ -10,13 +12,20 @@ from headwater._headwater import FieldFilter, selected_topics
 from headwater._process.extras import require
 from headwater._sources.names import DECODED
 from headwater.errors import MisuseError
-from headwater.lake._state.rules import Rules, filtered_field, fingerprint_of, given_secret
+from headwater.lake._state.rules import SECRET_VARIABLE, Rules, filtered_field, other_secret_error
 
+# Whoever guesses the secret can test whether a table has a given value.
+_SECRET_LENGTH_MIN = 16
 _Option = Literal["drop", "hash", "keep", "filter"]
 # `FIELD`, or `TOPIC:FIELD` with a name or a pattern, such as `orders.*:user.email`.
 _SCOPED = re.compile(r"(?:([A-Za-z0-9._*-]+):)?\s*(.*?)\s*", re.DOTALL)
-# Paths in the syntax of other tools, such as `$.a`, `a[*].b` or `a,b`. An optional rule with one would never apply.
-_FOREIGN_PATH = re.compile(r"[,*\[]|^(\$|__value)?\.|\.(\d+)?(\.|$)")
+# Paths in the syntax of other tools. An optional rule with one would never apply.
+_FOREIGN_PATH = re.compile(
+    r"""  [,*\[]              # a,b   a.*   a[0]
+        | ^(\$|__value)?\.    # $.a   __value.a   .a
+        | \.(\d+)?(\.|$)      # a.0.b   a..b   a.""",
+    re.VERBOSE,
+)
 
 
 class Rule(NamedTuple):
@@ -73,3 +82,23 @@ def rules_of_topic(rules: Sequence[Rule], topic: str) -> tuple[Rules, str | None
     fingerprint = fingerprint_of(given_secret()) if hashed else None
     stored = Rules(frozenset(texts("drop")), hashed, frozenset(texts("keep")), fingerprint)
     return stored, " and ".join(texts("filter")) or None
+
+
+def given_secret(fingerprint: str | None = None) -> bytes:
+    secret = os.environ.get(SECRET_VARIABLE, "")
+    if len(secret) < _SECRET_LENGTH_MIN:
+        raise MisuseError(
+            f"hashing fields needs a secret of at least {_SECRET_LENGTH_MIN} characters in `{SECRET_VARIABLE}`",
+            hint="an existing table needs the secret of its first export; for a new one, use `openssl rand -hex 32`",
+        )
+    if fingerprint not in (None, fingerprint_of(secret.encode())):
+        raise other_secret_error()
+    return secret.encode()
+
+
+def digest(secret: bytes, value: bytes) -> str:
+    return hmac.digest(secret, value, "sha256").hex()
+
+
+def fingerprint_of(secret: bytes) -> str:
+    return digest(secret, b"\xffheadwater fingerprint")[:16]

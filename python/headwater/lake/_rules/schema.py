@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from headwater._headwater import Inference, TableColumns
 from headwater._process.extras import require
+from headwater.lake._rules.names import new_addresses
 from headwater.lake._state.rules import Rules, field_names
 from headwater.lake._state.state import State, types_by_name
 
@@ -46,8 +47,6 @@ def without_fields(state: State, paths: Collection[tuple[str, ...]]) -> State:
 def without_dropped_fields(state: State) -> State:
     """Removes the stored fields that a new rule drops."""
     rules = state.reading.rules
-    if not rules:
-        return state
     return without_fields(state, [names for names, _ in field_names(state.fields) if rules.drops(".".join(names))])
 
 
@@ -58,4 +57,4 @@ def inference_after_rules(inference: Inference, state: State, found: TableColumn
         return inference
     # A dot in a rule can separate two names, or be part of one.
     paths = [*([path] for path in rules.paths), *(path.split(".") for path in rules.paths)]
-    return inference.without([*paths, *rules.new_addresses(found, state.fields).values()])
+    return inference.without([*paths, *new_addresses(rules, found, state.fields).values()])

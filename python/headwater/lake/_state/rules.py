@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import hmac
-import os
-import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
@@ -13,15 +10,6 @@ from headwater.errors import MisuseError
 from headwater.lake._state.document import Document, JsonObject
 
 SECRET_VARIABLE = "HEADWATER_HASH_SECRET"
-# Whoever guesses the secret can test whether a table has a given value.
-SECRET_LENGTH_MIN = 16
-_IN_NAME = r"""[^\s"'`@\\]"""
-_IN_DOMAIN = r"""[^\s"'`@\\/:,]"""
-# Any start but the scale of an image, as in `logo@2x.png` or `logo@1.5x.png`. Arrow's expressions cannot look ahead.
-_DOMAIN_START = r"""(?:[^\s"'`@\\/:,\d]|\d[^\s"'`@\\/:,xX.]|\d[xX][A-Za-z\d])"""
-_DOMAIN = rf"(?:{_DOMAIN_START}{_IN_DOMAIN}*\.[A-Za-z]{{2,}}|\d[xX]?(?:\.(?:com|net|org|[a-z]{{2}}))+\b)"
-# An email address identifies a person wherever it stands, also as the name of a field.
-ADDRESS = re.compile(rf"{_IN_NAME}+@{_DOMAIN}")
 
 
 @dataclass(frozen=True)
@@ -63,25 +51,12 @@ class Rules:
         """Returns whether a rule applies to this field, or removes one inside it."""
         return self.removes(path) or self.keeps(path) or self.removes_part_of(path)
 
-    def new_addresses(self, found: TableColumns, stored: TableColumns) -> dict[str, tuple[str, ...]]:
-        """Returns the `address_fields` that get no column."""
-        known = address_fields(stored)
-        new = {path: names for path, names in address_fields(found).items() if path not in known}
-        return {path: names for path, names in new.items() if not (self.removes(path) or self.keeps(path))}
-
     def with_more(self, given: Rules) -> Rules:
         """Returns both. A table never loses a rule, because a forgotten option must not reveal a field."""
         if self.fingerprint and given.fingerprint not in (None, self.fingerprint):
-            raise _other_secret_error()
+            raise other_secret_error()
         fingerprint = self.fingerprint or given.fingerprint
         return Rules(self.dropped | given.dropped, self.hashed | given.hashed, self.kept | given.kept, fingerprint)
-
-    def secret(self) -> bytes:
-        """Returns the secret of this table's hashes, or raises a `MisuseError`."""
-        secret = given_secret()
-        if fingerprint_of(secret) != self.fingerprint:
-            raise _other_secret_error()
-        return secret
 
     def to_json(self) -> JsonObject:
         stored: JsonObject = {
@@ -122,44 +97,13 @@ def field_paths(columns: TableColumns, of_types: Sequence[str] | None = None) ->
     return {".".join(names) for names, type in field_names(columns) if of_types is None or type in of_types}
 
 
-def address_fields(columns: TableColumns) -> dict[str, tuple[str, ...]]:
-    """Returns the fields whose name has an email address, with the parts of their paths."""
-    return {".".join(names): names for names, _ in field_names(columns) if ADDRESS.search(names[-1])}
-
-
 def filtered_field(path: Sequence[str]) -> list[str]:
     """Returns the field that a path in a filter names, without the positions in lists. Empty for the whole value."""
     names = path[path[0] in ("__value", "$") :]
     return [name for at, name in enumerate(names) if not (at and name.isdecimal())]
 
 
-def given_secret() -> bytes:
-    secret = os.environ.get(SECRET_VARIABLE, "")
-    if len(secret) < SECRET_LENGTH_MIN:
-        raise MisuseError(
-            f"hashing fields needs a secret of at least {SECRET_LENGTH_MIN} characters in `{SECRET_VARIABLE}`",
-            hint="an existing table needs the secret of its first export; for a new one, use `openssl rand -hex 32`",
-        )
-    return secret.encode()
-
-
-def digest(secret: bytes, value: bytes) -> str:
-    return hmac.digest(secret, value, "sha256").hex()
-
-
-def fingerprint_of(secret: bytes) -> str:
-    return digest(secret, b"\xffheadwater fingerprint")[:16]
-
-
-def unreachable_error(path: str) -> MisuseError:
-    return MisuseError(
-        f"`{path}` has other values than objects with columns, so a rule cannot reach inside it",
-        hint=f"drop all of `{path}`, or name its fields as a `struct` in `value_schema`",
-        arguments={"value_schema": None},
-    )
-
-
-def _other_secret_error() -> MisuseError:
+def other_secret_error() -> MisuseError:
     return MisuseError(
         f"the table was hashed with another secret than that in `{SECRET_VARIABLE}`",
         hint="use the secret of its first export, or export to a new table",
