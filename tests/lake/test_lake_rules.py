@@ -5,6 +5,7 @@ from __future__ import annotations
 import hmac
 import json
 import random
+import uuid
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -393,6 +394,8 @@ def test_a_field_that_moves_stops_the_table(directory: Lake, later: dict[str, An
 
 
 PHONE = "+47 555 01 234"
+CARD = "4539148803436467"
+USERS = [first + last for first in ("ann", "bob", "eve", "joe", "kim", "liv", "max") for last in "abcdefg"]
 
 
 @pytest.mark.filterwarnings("ignore::RuntimeWarning")
@@ -417,6 +420,16 @@ PHONE = "+47 555 01 234"
         ([{"id": 48151623, "url": "/users/48151623.png"}], "id", "url"),
         ([{"phone": PHONE, "extra": extra} for extra in (1, {"a": [f"or {PHONE}"]})], "phone", "extra"),
         ([{"phones": [f"{PHONE}{n}" for n in range(200)], "note": f"call {PHONE}150"}], "phones", "note"),
+        ([{"card": CARD, "ref": float(CARD)}], "card", "ref"),
+        ([{"card": float(CARD), "note": f"paid {CARD}"}], "card", "note"),
+        ([{"phone": PHONE, "note": "call 4755501234.0"}], "phone", "note"),
+        ([{"phone": PHONE, "extra": extra} for extra in ("a", {"to": 4755501234.0})], "phone", "extra"),
+        ([{"card": CARD, "extra": extra} for extra in ("a", {CARD: 1})], "card", "extra"),
+        ([{"card": "4111 1111 1111 1111", "note": "paid 4111111111111111"}], "card", "note"),
+        ([{"card": 4000000000000002, "note": "paid 4000-0000-0000-0002"}], "card", "note"),
+        ([{"user": user, "image": f"https://example.com/{user}/128"} for user in USERS], "user", "image"),
+        ([{"user": USERS[n % 49], "links": [f"/{USERS[n % 49]}/{n}"]} for n in range(500)], "user", "links"),
+        ([{"id": n, "url": f"/users/{n}.png"} for n in range(50, 70)], "id", "url"),
     ],
 )
 def test_a_copy_under_another_name_stops_the_table(
@@ -478,6 +491,40 @@ def test_a_later_copy_of_a_part_of_a_dropped_object(directory: Lake) -> None:
     assert PHONE.encode() not in stored_bytes(directory.to)
 
 
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+@pytest.mark.parametrize("card", [{"n": CARD}, [CARD], {"all": [{"n": int(CARD)}]}, float(CARD)])
+def test_a_copy_of_a_value_inside_a_dropped_variant(directory: Lake, card: Any) -> None:
+    directory.send([{"card": "none", "note": "x"}, {"card": card, "note": f"paid {CARD}"}])
+    with pytest.raises(MisuseError, match="`note` repeats"):
+        directory.export(drop="card")
+
+
+def test_a_copy_as_a_decimal(directory: Lake) -> None:
+    directory.send([{"card": CARD, "ref": int(CARD)}])
+    with pytest.raises(MisuseError, match="`ref` repeats"):
+        directory.export(drop="card", value_schema="card string, ref decimal(20, 2)")
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+def test_the_keys_of_a_dropped_variant_are_not_its_values(directory: Lake) -> None:
+    directory.send([{"billing": billing, "to": {"address_1": "a"}} for billing in ("none", {"address_1": "b"})])
+    assert directory.export(drop="billing").records == 2
+
+
+def test_short_values_that_are_contained_by_chance_are_no_copy(directory: Lake) -> None:
+    choices = random.Random(0)
+    records = [
+        {
+            "private": {"sizes": choices.sample(range(12), 5), "country": "no", "user": choices.choice(USERS)},
+            "id": str(uuid.UUID(int=choices.getrandbits(128))),
+            "url": f"/no/{choices.choice(USERS)}/{n}",
+        }
+        for n in range(300)
+    ]
+    directory.send(records)
+    assert directory.export(drop="private").records == len(records)
+
+
 def test_values_that_are_equal_by_chance_are_no_copy(directory: Lake) -> None:
     choose = random.Random(0).choice
     values: dict[str, list[Any]] = {
@@ -505,6 +552,7 @@ def test_a_part_of_a_longer_word_or_number_is_no_copy(directory: Lake) -> None:
         ("4815162", "at 59.4815162, trace 0af4815162bc93de"),
         ("10.2.1.13", "10.2.11.3 or 10.2.1.134"),
         ("1000000", "over 1000000 sold"),
+        ("1250000000000", "a debt of 1250000000000"),
         ("2026-01-23", "sent 2026-01-23 at noon"),
         ("pending", "still pending"),
     ]

@@ -1,4 +1,4 @@
-"""Finds distinctive values inside texts, in time that is linear in the size of both.
+"""Finds values inside texts, in time that is linear in the size of both.
 
 A value must begin and end with a word or a number of the text. Case, the escapes of URLs and JSON, spaces, dashes,
 underscores and brackets do not matter:
@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import accumulate
 from urllib.parse import unquote_to_bytes
 
@@ -21,7 +21,10 @@ MARK = r"[\d @]"
 _DISTINCTIVE = re.compile(rf"(?!\d{{4}}-\d\d-\d\d)(?=.*{MARK}).{{{LENGTH_MIN}}}".encode(), re.DOTALL)
 # Round numbers, such as 1250000, have fewer different characters.
 _CHARACTERS_MIN = 5
-# The values are indexed by this many of their first bytes. One that is shorter without `_IGNORED` is not searched for.
+# So do some card numbers. A number of this length is only round if it has few digits between its outer zeros.
+_LONG_NUMBER_DIGITS = 12
+_ROUND_DIGITS_MAX = 4
+# The values are indexed by this many of their first bytes. A shorter one must be the whole text or a `_WORD`.
 PREFIX_BYTES = 4
 # Searching a text once for each value is faster than an index, but only linear for a limited number of values.
 _SEARCHES_MAX = 32
@@ -31,35 +34,47 @@ _IGNORED = b" \t\r\n-_+()[]"
 # Consecutive `\u` escapes can be one character. JSON inside a string has several backslashes.
 _JSON_ESCAPE = re.compile(rb"(?P<units>(?:\\++u[0-9a-fA-F]{4})+)|\\+(?P<space>[nrt])?")
 # A word, a number or any other byte. A hash is one word, because its digits can equal a number by chance.
-_TOKEN = re.compile(rb"\b[0-9a-f]{12,}\b|[a-z]+|\d+(?:\.\d+)*|[^%s]" % re.escape(_IGNORED))
+# A number ends before `.0`.
+_TOKEN = re.compile(rb"\b[0-9a-f]{12,}\b|[a-z]+|\d+(?=\.0(?![.\d]))|\d+(?:\.\d+)*|[^%s]" % re.escape(_IGNORED))
+# Letters and digits stay together, because random ids have many short numbers between their letters.
+_WORD = re.compile(rb"[a-z\d\x80-\xff]+(?:\.\d+)*")
 
 
 def is_distinctive(value: bytes) -> bool:
     """Returns whether a text is unlikely to have this value by chance."""
-    return bool(_DISTINCTIVE.match(value)) and len(set(value)) >= _CHARACTERS_MIN
+    if not _DISTINCTIVE.match(value):
+        return False
+    compact = _compact(value)
+    if compact.isdigit() and len(compact) >= _LONG_NUMBER_DIGITS:
+        return len(compact.strip(b"0")) > _ROUND_DIGITS_MAX
+    return len(compact) >= PREFIX_BYTES and len(set(value)) >= _CHARACTERS_MIN
 
 
 class ValueIndex:
-    """The distinctive ones among some values."""
-
     def __init__(self, values: Iterable[bytes]) -> None:
-        self._values = {_compact(value) for value in values if is_distinctive(value)}
+        self._values = set(map(_compact, values))
+        self._short = {value for value in self._values if len(value) < PREFIX_BYTES}
         self._lengths_by_prefix: dict[bytes, set[int]] = {}
-        for value in self._values:
-            if len(value) >= PREFIX_BYTES:
-                self._lengths_by_prefix.setdefault(value[:PREFIX_BYTES], set()).add(len(value))
+        for value in self._values - self._short:
+            self._lengths_by_prefix.setdefault(value[:PREFIX_BYTES], set()).add(len(value))
 
     def is_any_in(self, text: bytes) -> bool:
+        return any(self.found_in(text))
+
+    def found_in(self, text: bytes) -> Iterator[bytes]:
+        """Yields the values that a text has, without what does not matter."""
         if not self._values:
-            return False
-        tokens = _TOKEN.findall(folded(text))
+            return
+        plain = folded(text)
+        if self._short:
+            yield from self._short.intersection([plain, *_WORD.findall(plain)])
+        tokens = _TOKEN.findall(plain)
         compact = b"".join(tokens)
         edges = set(accumulate(map(len, tokens), initial=0))
-        return any(
-            start + length in edges and compact[start : start + length] in self._values
-            for start in edges
-            for length in self._lengths_by_prefix.get(compact[start : start + PREFIX_BYTES], ())
-        )
+        for start in edges:
+            for length in self._lengths_by_prefix.get(compact[start : start + PREFIX_BYTES], ()):
+                if start + length in edges and (value := compact[start : start + length]) in self._values:
+                    yield value
 
 
 def may_contain(texts: bytes, values: bytes) -> bool:

@@ -1,10 +1,15 @@
 """Stops a commit if a field without a rule has the values of a dropped or hashed field.
 
 One distinctive value makes a field a copy, anywhere in a text of the same record; see `contained.py`. Small numbers,
-dates and common words are often equal by chance, so they only count if they are whole values, and most of many.
+dates and common words often occur by chance, so they only count if many different ones are in most of its values.
 """
 
 from __future__ import annotations
+
+import json
+import random
+from collections.abc import Callable, Iterator
+from functools import cache
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -14,13 +19,15 @@ from headwater._sources.names import DECODED
 from headwater.lake._rules import contained
 from headwater.lake._rules.contained import ValueIndex, is_distinctive, may_contain
 from headwater.lake._rules.fields import Field, walk
-from headwater.lake._rules.hashes import as_bytes, has_one_spelling
+from headwater.lake._rules.hashes import as_bytes, has_one_spelling, spelling
 from headwater.lake._rules.names import ADDRESS, rule_error
 from headwater.lake._state.rules import Rules, field_names, field_paths
 from headwater.lake._state.state import State
 
 # A field of short values, such as ids, is only a copy if this many distinct ones are repeated.
 _VALUES_MIN = 10
+# A field is only searched for short values if a quarter of a sample of this size has one.
+_SAMPLE_SIZE = 24
 
 
 def check_no_copies(rows: TableRows, state: State) -> None:
@@ -30,13 +37,12 @@ def check_no_copies(rows: TableRows, state: State) -> None:
     # An offset can equal an id, and `checks.py` asks about the key and the headers.
     stored = field_paths(state.fields) - {*DECODED}
     remaining = [field for field in fields if field.path in stored and not rules.applies_to(field.path)]
-    removed = _comparable([field for field in fields if rules.removes(field.path)])
+    removed = _comparable([field for field in fields if rules.removes(field.path)], with_keys=False)
     # This comes first, because the other errors would quote such a name.
     _check_names(removed, state)
     _check_addresses(remaining, rules)
-    map_keys = [field.entries()[0] for field in remaining if pa.types.is_map(field.values.type)]
-    remaining = _comparable(remaining + map_keys)
-    if copy := _first_containing(removed, remaining) or _first_mostly_equal(removed, remaining):
+    remaining = _comparable(remaining, with_keys=True)
+    if copy := _first_containing(removed, remaining) or _first_mostly_repeated(removed, remaining):
         raise rule_error(f"`{copy.path}` repeats a dropped or hashed field of its record")
 
 
@@ -46,9 +52,8 @@ def _check_names(removed: list[Field], state: State) -> None:
     paths = [names for names in paths if not state.reading.rules.applies_to(".".join(names))]
     if not paths:
         return
-    values = ValueIndex(
-        value for field in map(_maybe_distinctive, removed) for value in field.values.unique().to_pylist()
-    )
+    candidates = [value for field in map(_maybe_distinctive, removed) for value in field.values.unique().to_pylist()]
+    values = ValueIndex(filter(is_distinctive, candidates))
     for names in paths:
         if values.is_any_in(names[-1].encode()):
             problem = "has a JSON key that repeats a dropped or hashed field"
@@ -68,16 +73,41 @@ def _check_addresses(remaining: list[Field], rules: Rules) -> None:
             raise rule_error(f"the records also have email addresses in `{field.path}`")
 
 
-def _comparable(fields: list[Field]) -> list[Field]:
-    """Spells the values as bytes, so that `17` equals `"17"`. Leaves out nulls, and types that cannot be hashed."""
+def _comparable(fields: list[Field], *, with_keys: bool) -> list[Field]:
+    """Spells the values as bytes, so that `17` equals `17.0` and `"17"`. Leaves out nulls, and what has no hash."""
     spelled = []
-    for field in fields:
-        path, values, rows = field
-        if isinstance(values, pa.ExtensionArray) and field.texts:
-            values = pc.utf8_trim(field.texts, '"')
+    for path, values, rows in (_as_scalars(field, with_keys) for field in fields):
         if has_one_spelling(values.type) and values.null_count < len(values):
-            spelled.append(Field(path, as_bytes(values.drop_null()), rows.filter(values.is_valid())))
+            texts = as_bytes(values.drop_null())
+            # A float becomes such text in a column that also has texts.
+            if pc.ends_with(texts, ".0").true_count:
+                texts = pc.replace_substring_regex(texts, r"^(\d+)\.0$", r"\1")
+            spelled.append(Field(path, texts, rows.filter(values.is_valid())))
     return spelled
+
+
+def _as_scalars(field: Field, with_keys: bool) -> Field:
+    """Converts a `variant` to its leaves, floats and decimals to the whole ones, and a map to its keys."""
+    type = field.values.type
+    if isinstance(field.values, pa.ExtensionArray) and field.texts:
+        documents = (json.loads(text or "null", parse_int=str) for text in field.texts.to_pylist())
+        leaves = pa.array([list(_leaves(each, with_keys)) for each in documents], pa.list_(pa.binary()))
+        return Field(field.path, leaves.flatten(), field.rows.take(pc.list_parent_indices(leaves)))
+    if pa.types.is_floating(type) or pa.types.is_decimal(type):
+        whole = _where(field, pc.equal(pc.trunc(field.values), field.values))
+        return whole._replace(values=pa.array(map(spelling, whole.values.to_pylist()), pa.binary()))
+    return field.entries()[0] if with_keys and pa.types.is_map(type) else field
+
+
+def _leaves(value: object, with_keys: bool) -> Iterator[bytes | None]:
+    """Spells the values inside decoded JSON."""
+    if isinstance(value, dict):
+        value = [*value, *value.values()] if with_keys else [*value.values()]
+    if isinstance(value, list):
+        for each in value:
+            yield from _leaves(each, with_keys)
+    else:
+        yield spelling(value)
 
 
 def _where(field: Field, mask: pa.Array) -> Field:
@@ -104,7 +134,10 @@ def _first_containing(removed: list[Field], remaining: list[Field]) -> Field | N
     for at, row in enumerate(rows):
         texts = texts_by_row.get(row, b"")
         # All texts of a row are searched at once. Few rows need the index, and only a hit needs the single fields.
-        if may_contain(texts, joined[at]) and (index := ValueIndex(lists[at].as_py())).is_any_in(texts):
+        if not may_contain(texts, joined[at]):
+            continue
+        index = ValueIndex(filter(is_distinctive, lists[at].as_py()))
+        if index.is_any_in(texts):
             for field in remaining:
                 if any(map(index.is_any_in, field.values.filter(pc.equal(field.rows, row)).to_pylist())):
                     return field
@@ -119,31 +152,37 @@ def _by_row(fields: list[Field]) -> tuple[list[int], list[bytes], pa.ChunkedArra
     return grouped["row"].to_pylist(), pc.binary_join(lists, pa.scalar(contained.SEPARATOR)).to_pylist(), lists
 
 
-def _first_mostly_equal(removed: list[Field], remaining: list[Field]) -> Field | None:
-    """Finds a field whose values mostly equal a removed one of their record. Each value costs one lookup."""
-    if not (removed and remaining):
+def _first_mostly_repeated(removed: list[Field], remaining: list[Field]) -> Field | None:
+    """Finds a field whose values mostly contain a removed one of their record."""
+    removed = [field for field in removed if pc.count_distinct(field.values).as_py() >= _VALUES_MIN]
+    if not removed:
         return None
-    distinct = pa.chunked_array([field.values for field in removed]).unique()
-    candidates = _row_and_value(remaining, distinct)
-    if candidates.null_count == len(candidates):
-        return None
-    is_repeated = pc.is_in(candidates, _row_and_value(removed, distinct).combine_chunks()).combine_chunks()
-    start = 0
-    for field in remaining:
-        if _is_copy(field.values, is_repeated.slice(start, len(field.values))):
-            return field
-        start += len(field.values)
-    return None
+    rows, _, lists = _by_row(removed)
+    positions = {row: at for at, row in enumerate(rows)}
+
+    @cache
+    def index_of(row: int) -> ValueIndex:
+        return ValueIndex(lists[positions[row]].as_py() if row in positions else ())
+
+    return next((field for field in remaining if _is_copy(field, index_of)), None)
 
 
-def _row_and_value(fields: list[Field], distinct: pa.Array) -> pa.ChunkedArray:
-    """Encodes both as one integer: with 10 `distinct` values, that at index 7 in row 3 is 37. Any other is null."""
-    rows = pa.chunked_array([field.rows for field in fields])
-    indexes = pc.index_in(pa.chunked_array([field.values for field in fields]), distinct)
-    return pc.add(pc.multiply(rows, len(distinct)), indexes)
-
-
-def _is_copy(values: pa.Array, is_repeated: pa.BooleanArray) -> bool:
-    """Short values can be equal by chance, so over two thirds of the distinct ones must be repeated."""
-    repeated = values.filter(is_repeated).unique()
-    return len(repeated) >= _VALUES_MIN and len(repeated) > 2 * len(values.filter(pc.invert(is_repeated)).unique())
+def _is_copy(field: Field, index_of: Callable[[int], ValueIndex]) -> bool:
+    """Short values occur by chance, so over two thirds of the field's distinct values must have one."""
+    distinct = pa.table({"row": field.rows, "value": field.values}).group_by("value", use_threads=False)
+    firsts = distinct.aggregate([("row", "min")])
+    if len(firsts) < _VALUES_MIN:
+        return False
+    sample = firsts.take(random.Random(0).sample(range(len(firsts)), min(len(firsts), _SAMPLE_SIZE))).to_pylist()
+    if 4 * sum(index_of(each["row_min"]).is_any_in(each["value"]) for each in sample) < len(sample):
+        return False
+    found: set[bytes] = set()
+    hits: set[bytes] = set()
+    misses: set[bytes] = set()
+    for row, text in zip(field.rows.to_pylist(), field.values.to_pylist(), strict=True):
+        values = set(index_of(row).found_in(text))
+        found |= values
+        (hits if values else misses).add(text)
+        if 2 * len(misses) >= len(firsts):
+            return False
+    return len(found) >= _VALUES_MIN and len(hits) > 2 * len(misses)

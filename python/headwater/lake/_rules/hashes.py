@@ -50,7 +50,7 @@ class HashedField:
             return pa.array(map(_list_spelling, _python_values(array)), pa.list_(pa.binary()))
         if has_one_spelling(array.type):
             return as_bytes(array)
-        return pa.array(map(_spelling, _python_values(array)), pa.binary())
+        return pa.array(map(spelling, _python_values(array)), pa.binary())
 
 
 def hashed_fields(found: TableColumns, rules: Rules, stored: TableColumns) -> dict[str, HashedField]:
@@ -69,7 +69,7 @@ def as_bytes(array: pa.Array) -> pa.Array:
 
 
 def _python_values(array: pa.Array) -> list[Any]:
-    """Converts values for `_spelling`. Those of a type without a hash become `{}`, which it rejects."""
+    """Converts values for `spelling`. Those of a type without a hash become `{}`, which it rejects."""
     type = array.type
     if pa.types.is_list(type) or pa.types.is_large_list(type):
         items = iter(_python_values(array.flatten()))
@@ -87,11 +87,11 @@ def _python_values(array: pa.Array) -> list[Any]:
 def _list_spelling(value: Any) -> list[bytes | None] | None:
     if not isinstance(value, list):
         return None
-    items = list(map(_spelling, value))
+    items = list(map(spelling, value))
     return items if items.count(None) == value.count(None) else None
 
 
-def _spelling(value: Any) -> bytes | None:
+def spelling(value: Any) -> bytes | None:
     match value:
         case bytes():
             return value
