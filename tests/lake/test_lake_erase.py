@@ -25,6 +25,7 @@ EMAIL = "ann@example.com"
 ANN = {"email": EMAIL}
 BOB = {"email": "bob@example.com"}
 OF_ANN = f"email = {EMAIL}"
+ONE_UNCLEAR = r"are erased \(1\), but raw records remain \(1\)"
 
 
 def send_text(table: Lake, *values: str, key: str | None = None) -> None:
@@ -106,10 +107,12 @@ def test_text_that_only_contains_a_value_is_not_erased_unasked(directory: Lake) 
     directory.export(bad_rows="column")
     send_text(directory, "error 1 of 5", '{"qty": 1', '{"id": 1, "qt', "error 12")
     directory.export()
-    with pytest.raises(MisuseError, match=r"not as a field: b'error 1 of 5'\nhint: .* add `and id != null`"):
-        lake.erase(directory.to, "id = 1")
+    unclear = r"""\(2\), but raw records remain \(2\) .*: b'error 1 of 5', b'{"qty": 1'\nhint: .*`\$ ~ "TEXT"`"""
+    with pytest.raises(MisuseError, match=f"would be erased {unclear}"):
+        lake.erase(directory.to, "id = 1", dry_run=True)
     assert len(directory.read()) == 6
-    assert lake.erase(directory.to, "id = 1 and id != null").rows == 2
+    with pytest.raises(MisuseError, match=f"are erased {unclear}"):
+        lake.erase(directory.to, "id = 1")
     assert lake.erase(directory.to, '$ ~ "error 1 of"').rows == 1
     assert sorted(filter(None, directory.column("__value_raw"))) == [b"error 12", b'{"qty": 1']
 
@@ -158,10 +161,10 @@ def test_a_table_of_bytes_and_a_table_of_originals(new_lake: Callable[..., Lake]
     raw = new_lake()
     send_text(raw, json.dumps(ANN), json.dumps(BOB), f"login of {EMAIL}")
     raw.export(value_format="bytes")
-    with pytest.raises(MisuseError, match="not as a field: b'login of"):
+    with pytest.raises(MisuseError, match=f"{ONE_UNCLEAR} .*not as a field: b'login of"):
         lake.erase(raw.to, OF_ANN)
     assert lake.erase(raw.to, f'$ ~ "login of {EMAIL}"').rows == 1
-    assert lake.erase(raw.to, OF_ANN).rows == 1
+    assert lake.erase(raw.to, OF_ANN).rows == 0
     selected = new_lake()
     selected.send([ANN, BOB])
     selected.export(columns=["n"], original_values=True)
@@ -329,9 +332,8 @@ def test_a_part_of_a_text_does_not_match_a_bad_row(directory: Lake) -> None:
     send_text(directory, '{"name": "Ann Smith", "n', "a text, without a name", json.dumps(json.dumps({"name": "Ann"})))
     directory.export()
     assert lake.erase(directory.to, 'name = ""').rows == 1
-    with pytest.raises(MisuseError, match=r'not as a field: .*"Ann Smith", "n'):
+    with pytest.raises(MisuseError, match=r'erased \(3\), .*not as a field: .*"Ann Smith", "n'):
         lake.erase(directory.to, "name = Ann")
-    assert lake.erase(directory.to, "name = Ann and __offset != 4").rows == 3
     assert len(directory.read()) == 7
 
 
@@ -362,16 +364,43 @@ def test_a_part_of_a_text_does_not_match_a_bad_row(directory: Lake) -> None:
         pytest.param("[" * 100_000 + '{"id": 7}', "id = 7", id="deep"),
     ],
 )
-def test_a_row_that_may_be_of_someone_else_stops_an_erasure(directory: Lake, raw: str, condition: str) -> None:
+def test_a_row_that_may_be_of_someone_else_stays_and_is_an_error(directory: Lake, raw: str, condition: str) -> None:
     directory.send([ANN | {"id": 7, "name": "Ann"}, BOB | {"id": 8, "name": "Bob"}])
     directory.export(bad_rows="column")
     send_text(directory, raw)
     directory.export()
-    with pytest.raises(MisuseError, match="to keep such records") as raised:
+    with pytest.raises(MisuseError, match=ONE_UNCLEAR):
         lake.erase(directory.to, condition)
-    guard = str(raised.value).split("add `")[1].split("`")[0]
-    assert lake.erase(directory.to, f"{condition} {guard}").rows == 1
     assert list(filter(None, directory.column("__value_raw"))) == [raw.encode()]
+
+
+def test_an_unclear_record_keeps_no_row_that_clearly_matches(local: Lake) -> None:
+    local.send([ANN | {"id": 17}])
+    local.export(bad_rows="column")
+    local.send([ANN | {"id": 17, "n": "x"}, BOB | {"id": 30, "n": "x", "customer": {"id": 17}}])
+    local.export()
+    for erased in (2, 0):
+        with pytest.raises(MisuseError, match=rf"are erased \({erased}\), but raw records remain \(1\) .*bob@"):
+            lake.erase(local.to, "id = 17", purge=True)
+    assert local.column("id") == [30]
+    assert EMAIL.encode() not in stored_bytes(local.to)
+
+
+def test_valid_json_in_a_table_of_bytes(directory: Lake) -> None:
+    others = [{"after": BOB}, BOB | {"friend": ANN}]
+    send_text(directory, *map(json.dumps, [{"after": ANN}, {"payload": {"before": ANN}}, {"Email": EMAIL}, *others]))
+    directory.export(value_format="bytes")
+    with pytest.raises(MisuseError, match=r"erased \(3\), .* remain \(1\) .*friend"):
+        lake.erase(directory.to, OF_ANN)
+    assert list(map(json.loads, pq.read_table(directory.to)["value"].to_pylist())) == others
+
+
+def test_a_field_that_only_the_original_envelope_has(directory: Lake) -> None:
+    event = {"before": None, "op": "c", "source": {"connector": "postgresql", "ts_ms": 1}}
+    send_text(directory, *(json.dumps(event | {"after": row}) for row in (ANN | {"n": 0}, BOB | {"n": 1})))
+    directory.export(columns=["n"], original_values=True)
+    assert lake.erase(directory.to, OF_ANN).rows == 1
+    assert EMAIL.encode() not in stored_bytes(directory.to)
 
 
 def test_a_bad_row_in_an_envelope(directory: Lake) -> None:
@@ -396,9 +425,8 @@ def test_a_field_of_a_bad_key(directory: Lake) -> None:
 def test_cut_bytes_in_a_table_of_bytes(directory: Lake) -> None:
     send_text(directory, '{"id": 7}', '{"id": 7')
     directory.export(value_format="bytes")
-    with pytest.raises(MisuseError, match=r'add `and \$ != null and \$ != "TEXT"`'):
+    with pytest.raises(MisuseError, match=ONE_UNCLEAR):
         lake.erase(directory.to, "id = 7")
-    assert lake.erase(directory.to, r'id = 7 and $ != null and $ != "{\"id\": 7"').rows == 1
     assert pq.read_table(directory.to)["value"].to_pylist() == [b'{"id": 7']
 
 
@@ -413,7 +441,7 @@ def test_escapes_do_not_hide_a_value(directory: Lake) -> None:
     assert lake.erase(directory.to, condition).rows == len(shapes)
     send_text(directory, f"received {row}")
     directory.export()
-    with pytest.raises(MisuseError, match="to keep such records"):
+    with pytest.raises(MisuseError, match="raw records remain"):
         lake.erase(directory.to, condition)
 
 

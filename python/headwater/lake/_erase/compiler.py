@@ -5,7 +5,7 @@ from __future__ import annotations
 from headwater._headwater import FieldFilter
 from headwater._sources.names import KEY_ERRORS, OPTIONAL_COLUMNS, VALUE_ERRORS
 from headwater.errors import MisuseError
-from headwater.lake._erase.matching import KEY, Condition, Content, InRaw, Matcher, Test
+from headwater.lake._erase.matching import KEY, Condition, InRaw, Matcher, Test
 from headwater.lake._rules.options import digest, given_secret
 from headwater.lake._state.reading import Envelope
 from headwater.lake._state.rules import field_paths
@@ -31,9 +31,7 @@ class Compiler:
     def _compile(self, condition: Condition) -> Test:
         opposite = condition._replace(operator="=" if condition.operator == "!=" else "!=")
         wanted = opposite if condition.holds_if_missing else condition
-        of_values = Content.DECODED if self._state.reading.has_fields else Content.UNDECODED
-        contents = {self._state.record.value: of_values}
-        in_raw = [InRaw(name, wanted, contents.get(name, Content.BAD)) for name in self._raw_columns(wanted)]
+        in_raw = [InRaw(name, wanted, self._is_exact(name, wanted)) for name in self._raw_columns(wanted)]
         if not self._is_column(condition):
             self._check_raw(condition)
             return Test(condition, [], set(), in_raw)
@@ -42,6 +40,12 @@ class Compiler:
         texts = [self._as_stored(wanted), *(f"{is_missing} and {self._as_stored(each)}" for each in other_cases)]
         columns = {each.field[0] for each in (wanted, *other_cases)}
         return Test(condition, list(map(FieldFilter, texts)), columns, in_raw)
+
+    def _is_exact(self, column: str, condition: Condition) -> bool:
+        """Returns whether a raw column has decoded records, in which no envelope can hide the field."""
+        reading = self._state.reading
+        is_decoded = reading.has_fields and column == self._state.record.value
+        return is_decoded and (reading.formats.envelope is Envelope.ABSENT or self._is_column(condition))
 
     def _check_raw(self, condition: Condition) -> None:
         """Raises a `MisuseError` unless only the bytes of the values can have this field."""

@@ -36,6 +36,8 @@ from headwater.lake._tables.table import Table, change_newest, until_no_conflict
 if TYPE_CHECKING:
     from headwater.lake._erase.matching import Matcher
 
+_SHOWN_RECORDS = 5
+
 
 @dataclass(frozen=True)
 class Erasure:
@@ -80,6 +82,7 @@ def erase(
 
     Raises:
         MisuseError: the table does not exist, or lacks a column of the filter, or has raw bytes that may match.
+            In the last case, the rows that clearly match are deleted first.
         StorageError: other writers have replaced the same files 20 times, or a purge cannot list the table's files.
     """
     require("pyarrow", "lake")
@@ -92,9 +95,11 @@ def erase(
             eraser = _Eraser(opened, filter)
             if dry_run:
                 found = until_no_conflict(opened, eraser.find).rows
+                eraser.check_none_is_unclear(f"the rows that match would be erased ({sum(found.values()):,})")
             else:
                 prune(opened)
                 found = eraser.erase_and_purge() if purge else eraser.erase()
+                eraser.check_none_is_unclear(f"the rows that match are erased ({sum(found.values()):,})")
                 eraser.check_address_is_gone()
             has_history = opened.lists_files and (dry_run or not purge)
             return Erasure(sum(found.values()), len(found), has_history)
@@ -119,6 +124,8 @@ class _Searched(NamedTuple):
     rows: int
     # The fields named after an email address in which its remaining rows have values.
     used_fields: set[str]
+    # The first bytes of each raw record that may match.
+    unclear: list[bytes]
 
 
 class _Eraser:
@@ -127,6 +134,8 @@ class _Eraser:
         self._filter = filter
         # Files never change, so each is only searched once.
         self._searched: dict[DataFile, _Searched] = {}
+        # The unclear records of the last search.
+        self._unclear: list[bytes] = []
 
     @property
     def _state(self) -> State:
@@ -147,6 +156,7 @@ class _Eraser:
         for file in files:
             if file not in self._searched:
                 self._searched[file] = self._search(file, matcher, {names[0] for names in addresses.values()})
+        self._unclear = [raw for file in files for raw in self._searched[file].unclear]
         rows = {file: self._searched[file].rows for file in files if self._searched[file].rows}
         used = {path for file in files for path in self._searched[file].used_fields}
         fields = {names for path, names in addresses.items() if path not in used}
@@ -157,13 +167,28 @@ class _Eraser:
 
         count = 0
         used: set[str] = set()
+        unclear: list[bytes] = []
         with Readers(self._table) as readers:
             for rows in readers.fields(file, self._state, {*matcher.columns, *columns_with_addresses}):
-                others = matcher.without_matches(rows)
+                others, raws = matcher.without_matches(rows)
+                unclear += raws
                 count += len(rows) - len(others)
                 if columns_with_addresses:
                     used |= fields_with_values(others)
-        return _Searched(count, used)
+        return _Searched(count, used, unclear)
+
+    def check_none_is_unclear(self, outcome: str) -> None:
+        """Raises a `MisuseError` if a raw record may match.
+
+        This comes after the commit, because a condition that excludes such a record can also exclude clear matches.
+        """
+        if self._unclear:
+            shown = ", ".join(map(repr, self._unclear[:_SHOWN_RECORDS]))
+            raise MisuseError(
+                f"{outcome}, but raw records remain ({len(self._unclear):,}) that have a value of the filter, "
+                f"though not as a field: {shown}",
+                hint='to erase such records, name their text: `$ ~ "TEXT"`; to keep them, do nothing more',
+            )
 
     def check_address_is_gone(self) -> None:
         """Raises a `MisuseError` if the metadata of the table still has the email address of the filter."""
@@ -250,4 +275,6 @@ class _Eraser:
     def _remaining(self, commit: Commit, files: list[DataFile]) -> Iterator[TableRows]:
         matcher = self._compile_filter()
         for file in files:
-            yield from map(matcher.without_matches, commit.readers.fields(file, self._state))
+            for rows in commit.readers.fields(file, self._state):
+                others, _ = matcher.without_matches(rows)
+                yield others

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Sequence
-from enum import Enum
 from typing import NamedTuple
 
 import pyarrow as pa
 
 from headwater._headwater import FieldFilter, TableRows
-from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS
-from headwater.errors import MisuseError
-from headwater.lake._erase.raw_search import Match, has_field, has_value, is_object
+from headwater.lake._erase.raw_search import Match, has_field, has_value
 from headwater.lake._state.rules import filtered_field
 
 KEY = "__key"
@@ -59,37 +56,25 @@ class Condition(NamedTuple):
         return (self.is_on_key and self.field[1:]) or self.field
 
 
-class Content(Enum):
-    """What a column of raw bytes has."""
-
-    # Records whose fields are known, so the filter is enough.
-    DECODED = "decoded"
-    # Any bytes. The filter is enough for those that are a JSON object.
-    UNDECODED = "undecoded"
-    # Bad rows. Even an object is searched, because it may be an envelope.
-    BAD = "bad"
-
-
 class InRaw(NamedTuple):
     """Looks for a value in a column of raw bytes."""
 
     column: str
     condition: Condition
-    content: Content
+    # Whether the filter is enough. Otherwise the field may be in an envelope, or in bytes that are not JSON.
+    is_exact: bool
 
     def evaluate(self, rows: pa.RecordBatch) -> list[Match]:
         condition = self.condition
         raws = _as_bytes(rows, self.column)
         found = FieldFilter(str(condition)).matches(raws, raws)
         is_searchable = condition.field and (condition.operator in _EQUAL or condition.is_null_test)
-        if self.content is Content.DECODED or not is_searchable:
+        if self.is_exact or not is_searchable:
             return list(map(Match.of, found))
         pairs = zip(found, raws, strict=True)
         return [self._search(raw) if raw and not is_found else Match.of(is_found) for is_found, raw in pairs]
 
     def _search(self, raw: bytes) -> Match:
-        if self.content is Content.UNDECODED and is_object(raw):
-            return Match.NO
         field = self.condition.field_in_bytes
         return has_field(raw, field) if self.condition.is_null_test else has_value(raw, field, self.condition.operand)
 
@@ -119,7 +104,7 @@ class Matcher:
         the value is found     `=`      `!=`
         in either              erase    keep
         in neither             keep     erase
-        perhaps in the bytes   stop     stop     unless another condition keeps the row
+        perhaps in the bytes   unclear  unclear  unless another condition keeps the row
     """
 
     def __init__(self, tests: list[Test], key: str | None, raw: list[str]) -> None:
@@ -129,8 +114,8 @@ class Matcher:
         self._fields = list({name for test in tests for name in test.columns} - {KEY})
         self.columns = list({*self._fields, *raw, *filter(None, [key])})
 
-    def without_matches(self, rows: TableRows) -> TableRows:
-        """Returns the rows that do not match. Raises a `MisuseError` if that is unclear for one."""
+    def without_matches(self, rows: TableRows) -> tuple[TableRows, list[bytes]]:
+        """Returns the rows that do not match or are unclear, and the first raw bytes of each unclear one."""
         arrow = pa.record_batch(rows)
         objects: _Texts = [None] * len(arrow)
         if self._fields:
@@ -138,22 +123,10 @@ class Matcher:
             objects = TableRows(structs).json_texts("row")
         keys = _as_bytes(arrow, self._key)
         found = _for_each_row(min, [test.evaluate(arrow, keys, objects) for test in self._tests])
-        if Match.UNCLEAR in found:
-            raise self._unclear_error(arrow, found.index(Match.UNCLEAR))
-        return TableRows(arrow.filter(pa.array([each == Match.NO for each in found], pa.bool_())))
-
-    def _unclear_error(self, batch: pa.RecordBatch, row: int) -> MisuseError:
-        raws = {name: _as_bytes(batch, name)[row] for name in self._raw}
-        column, raw = next((name, raw) for name, raw in raws.items() if raw)
-        compared = [test.condition for test in self._tests if test.condition.is_equality and test.condition.field]
-        guards = [f"and {'.'.join(each.path)} != null" for each in compared if not has_field(raw, each.field_in_bytes)]
-        # If the record has all compared fields, only a condition on its error or its text can exclude it.
-        error_column = next((error for error, name in (VALUE_ERRORS, KEY_ERRORS) if name == column), None)
-        guard = " ".join(guards) or (f"and {error_column} = null" if error_column else 'and $ != null and $ != "TEXT"')
-        return MisuseError(
-            f"a record that is stored raw has a value of the filter, but not as a field: {raw[:_SHOWN_BYTES]!r}",
-            hint=f'to keep such records, add `{guard}`; to erase them, name their text: `$ ~ "TEXT"`',
-        )
+        others = arrow.filter(pa.array([each != Match.YES for each in found], pa.bool_()))
+        unclear = arrow.filter(pa.array([each == Match.UNCLEAR for each in found], pa.bool_()))
+        raws = zip(*(_as_bytes(unclear, name) for name in self._raw), strict=True)
+        return TableRows(others), [next(filter(None, each))[:_SHOWN_BYTES] for each in raws]
 
 
 def _for_each_row(combine: Callable[[Iterable[Match]], Match], results: list[list[Match]]) -> list[Match]:

@@ -104,12 +104,6 @@ def has_value(raw: bytes, field: Sequence[str], text: str) -> Match:
     return Match.UNCLEAR if has_other_value else found
 
 
-def is_object(raw: bytes) -> bool:
-    with suppress(*_NOT_DECODABLE):
-        return isinstance(json.loads(raw.decode()), dict)
-    return False
-
-
 def _in_unknown_text(values: list[_Value], word: str) -> Match:
     texts = [str(each.content) for each in values if not any(each.path)]
     return Match.UNCLEAR if word and any(mentions(text, word) for text in texts) else Match.NO
