@@ -12,6 +12,7 @@ use headwater_client::{FetchedPartition, RecordFormat, ShareRecord};
 use headwater_error::Explain;
 use headwater_macros::from_stub;
 use headwater_record::{BatchHeader, Compression, RecordView, TopicPartition};
+use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::{PyBaseException, PyRecursionError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList, PyString, PyTuple, PyType};
@@ -245,8 +246,14 @@ impl Record {
         Ok((py.get_type::<Self>(), self.fields(py)?))
     }
 
-    fn __eq__(&self, py: Python<'_>, other: &Self) -> PyResult<bool> {
-        self.fields(py)?.eq(other.fields(py)?)
+    /// The loops of a consumer compare each record with `None`. With an argument of type `Self`, PyO3 would build an
+    /// exception for each.
+    fn __eq__(&self, other: &Bound<'_, PyAny>) -> PyResult<Py<PyAny>> {
+        let py = other.py();
+        if !other.is_exact_instance_of::<Self>() {
+            return Ok(py.NotImplemented());
+        }
+        self.fields(py)?.eq(other.cast::<Self>()?.get().fields(py)?)?.into_py_any(py)
     }
 
     /// Leaves out key and value, which may be unhashable after deserialization.
