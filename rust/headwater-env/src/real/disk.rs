@@ -234,7 +234,7 @@ impl RealDisk {
 
 impl RealFile {
     pub(crate) fn len(&self) -> io::Result<u64> {
-        self.0.metadata().map(|metadata| metadata.len())
+        os::file_length(&self.0)
     }
 
     pub(crate) fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::{DirBuilderExt, FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
@@ -149,16 +149,51 @@ pub(crate) fn file_number(file: &File) -> u64 {
 impl FileId {
     /// Identifies a file without following a link.
     pub fn of(path: &Path) -> io::Result<FileId> {
-        fs::symlink_metadata(path).map(Self::from_metadata)
+        match stat_without_times(CWD, path) {
+            Some((id, _)) => Ok(id),
+            None => fs::symlink_metadata(path).map(Self::from_metadata),
+        }
     }
 
     pub(crate) fn of_open(file: &File) -> io::Result<FileId> {
-        file.metadata().map(Self::from_metadata)
+        match stat_without_times(file.as_fd(), Path::new("")) {
+            Some((id, _)) => Ok(id),
+            None => file.metadata().map(Self::from_metadata),
+        }
     }
 
     fn from_metadata(metadata: Metadata) -> FileId {
         FileId { device: metadata.dev(), number: metadata.ino() }
     }
+}
+
+pub(crate) fn file_length(file: &File) -> io::Result<u64> {
+    match stat_without_times(file.as_fd(), Path::new("")) {
+        Some((_, length)) => Ok(length),
+        None => file.metadata().map(|metadata| metadata.len()),
+    }
+}
+
+/// Returns the id and the length of `path` in `base`, or of `base` itself for an empty path. Follows no link.
+///
+/// Once a program has asked for the times of a file, Linux gives its next write a more exact time, and advances the
+/// clock for all other files. Each write to the journal then changes its inode, which costs some file systems another
+/// write to the disk in each sync. `None` leaves errors, and systems without `statx`, to the standard library.
+#[cfg(target_os = "linux")]
+fn stat_without_times(base: BorrowedFd<'_>, path: &Path) -> Option<(FileId, u64)> {
+    use rustix::fs::{AtFlags, StatxFlags, makedev, statx};
+
+    let mut flags = AtFlags::SYMLINK_NOFOLLOW;
+    flags.set(AtFlags::EMPTY_PATH, base.as_raw_fd() != CWD.as_raw_fd());
+    let wanted = StatxFlags::INO | StatxFlags::SIZE;
+    let found = statx(base, path, flags, wanted).ok()?;
+    let id = FileId { device: makedev(found.stx_dev_major, found.stx_dev_minor), number: found.stx_ino };
+    StatxFlags::from_bits_retain(found.stx_mask).contains(wanted).then_some((id, found.stx_size))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn stat_without_times(_base: BorrowedFd<'_>, _path: &Path) -> Option<(FileId, u64)> {
+    None
 }
 
 /// Opens a file for reading, but neither follows a link nor waits for the writer of a pipe.

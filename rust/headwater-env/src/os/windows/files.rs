@@ -151,6 +151,10 @@ pub(crate) fn file_number(_file: &File) -> u64 {
     0
 }
 
+pub(crate) fn file_length(file: &File) -> io::Result<u64> {
+    file.metadata().map(|metadata| metadata.len())
+}
+
 impl FileId {
     /// Identifies a file without following a link.
     pub fn of(path: &Path) -> io::Result<FileId> {
