@@ -1,5 +1,6 @@
 //! Finds a text in upper or lower case, in linear time. JSON is searched as it reads: `M\u00fcnchen` is `München`.
 
+use memchr::memchr;
 use regex::bytes::{Regex, RegexBuilder};
 
 pub(crate) struct Text {
@@ -18,7 +19,7 @@ impl Text {
     }
 
     pub(crate) fn is_in(&self, bytes: &[u8]) -> bool {
-        if !bytes.contains(&b'\\') {
+        if memchr(b'\\', bytes).is_none() {
             return self.pattern.is_match(bytes);
         }
         // Other text can contain JSON, as a log line does, but also a path like `C:\temp`.
@@ -26,7 +27,7 @@ impl Text {
         let text = unescaped(bytes);
         // A string can contain JSON itself, as in an outbox table or a change event of MongoDB.
         self.pattern.is_match(&text)
-            || text.contains(&b'\\')
+            || memchr(b'\\', &text).is_some()
                 && bytes.windows(3).any(|three| three == br#"{\""#)
                 && self.pattern.is_match(&unescaped(&text))
             || self.pattern.is_match(bytes) && (self.has_backslash || !is_json())
@@ -36,7 +37,7 @@ impl Text {
 /// Resolves the escapes of JSON, and keeps invalid ones.
 fn unescaped(mut rest: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(rest.len());
-    while let Some(at) = rest.iter().position(|byte| *byte == b'\\') {
+    while let Some(at) = memchr(b'\\', rest) {
         let (character, length) = escape(&rest[at..]).unwrap_or(('\\', 1));
         out.extend_from_slice(&rest[..at]);
         out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
