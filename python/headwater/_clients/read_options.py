@@ -134,9 +134,7 @@ class ReadOptions:
     @classmethod
     def of(cls, keywords: Mapping[str, Any]) -> ReadOptions:
         """Reads the keyword arguments of a public function, where None means the default."""
-        options = cls(
-            **{name: value for name, value in keywords.items() if value is not None}
-        ).without_repeated_columns()
+        options = cls(**{name: value for name, value in keywords.items() if value is not None})
         if not (options.include_metadata and options.columns is not None):
             return options
         missing = [name for name in METADATA if name not in options.columns]
@@ -149,12 +147,6 @@ class ReadOptions:
         if unknown := keywords.keys() - known:
             raise _unknown_option(min(unknown), known, "Consumer.poll_arrow")
         return cls.of(keywords)
-
-    def without_repeated_columns(self) -> ReadOptions:
-        """Removes the columns for bad values from `columns` if `__fields` already stands for them."""
-        if not (self.bad_rows == "column" and isinstance(self.columns, Sequence) and "__fields" in self.columns):
-            return self
-        return replace(self, columns=[name for name in self.columns if name not in ("__value_error", "__value_raw")])
 
     def for_pinned_records(self) -> ReadOptions:
         """Returns the options that the pickle of a `Plan` needs. Its records are fixed, and it reads no table."""

@@ -73,7 +73,7 @@ def engine_options(reading: Reading, run: ReadOptions) -> ReadOptions:
         bad_rows=rows.bad_rows.value if rows.bad_rows in (BadRows.FAIL, BadRows.COLUMN) else None,
         columns=reading.columns.chosen,
         include_metadata=reading.columns.include_metadata,
-    ).without_repeated_columns()
+    )
 
 
 def continued_reading(stored: Reading, given: Reading, *, is_provisional: bool) -> Reading:

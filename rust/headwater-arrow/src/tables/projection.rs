@@ -280,8 +280,11 @@ impl Projection {
             _ => vec![(ColumnSource::Record(column), field_of(column).with_name(column.prefixed_name()))],
         };
         let mut value_columns = sources_of(Column::Value);
-        value_columns.retain(|(source, _)| {
-            *source != ColumnSource::Type || !names.is_some_and(|names| names.contains(&TYPE))
+        // The columns that come with the fields may also be named, and then stand in that place.
+        value_columns.retain(|(source, field)| {
+            let is_added =
+                matches!(source, ColumnSource::Type | ColumnSource::Error(_) | ColumnSource::Raw(_));
+            !(is_added && names.is_some_and(|names| names.contains(&field.name().as_str())))
         });
         let mut columns = Column::ALL;
         // The user's fields come first.
