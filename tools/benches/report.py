@@ -55,6 +55,7 @@ KAFKA = "Apache Kafka"
 KAFKA_TOOLS = "compare_apache_kafka.py --rounds 3 --warm-up-seconds 480"
 PARTS = {
     "load": Part("produce_load.py --warm-up-seconds 120", "records/s|latency", "records/s"),
+    "nisshi": Part("compare_nisshi.py"),
     "syncs": Part("syncs.py", "one writer: latency|48 writers: latency, syncs|one node, bulk: records/s"),
     "one-node": Part(f"{KAFKA_TOOLS} --size 0.4", "^(?!round).*records/s$|1000 B.*s/GB|^round.*average|start|memory"),
     "three-nodes": Part(f"{KAFKA_TOOLS} --size 0.2 --nodes 3 --only produce", "records/s|start|memory"),
@@ -81,6 +82,10 @@ PARTS = {
     "mirror": Part("compare_mirror_maker.py"),
     "copy": Part("copy_records.py"),
     "backup": Part("backup.py"),
+    "features": Part(
+        "features.py --rounds 2",
+        r"^(`sql\(\)`, 100:|`SqlSink`, append to SQLite, 100,000|a job with windows, 300|`restore`.*100:)",
+    ),
 }
 SUMMARY = [
     Headline("[Start](#one-node), s", "one-node", "^start", KAFKA),

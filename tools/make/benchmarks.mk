@@ -38,7 +38,7 @@ benchmark-changes: .venv/release.stamp ## measure an export of the current state
 benchmark-topics: .venv/release.stamp ## measure an export that follows 200 quiet topics
 	@$(PY) tools/benches/many_topics.py $(BENCH_ARGS)
 
-benchmark-report: .venv/release.stamp .venv/benches.stamp .venv/spark.stamp kafka-jars spark-jars ## measure the performance page and the README's chart, and update both
+benchmark-report: .venv/release.stamp .venv/benches.stamp .venv/spark.stamp .cache/nisshi.stamp programs kafka-jars spark-jars ## measure the performance page and the README's chart, and update both
 	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
 	@$(PY) tools/benches/report.py $(BENCH_ARGS)
 
@@ -81,6 +81,10 @@ benchmark-latency: .venv/tools.stamp kafka-jars ## compare the latency of small 
 benchmark-load: .venv/tools.stamp kafka-jars ## compare one server with Apache Kafka and the disk, using a load generator
 	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
 	@$(PY) tools/benches/produce_load.py $(BENCH_ARGS)
+
+benchmark-nisshi: .venv/release.stamp .cache/nisshi.stamp programs ## compare one server with Nisshi, another broker in Rust
+	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
+	@$(PY) tools/benches/compare_nisshi.py $(BENCH_ARGS)
 
 benchmark-syncs: .venv/release.stamp ## measure for how many syncs a write waits on slow disks, with one node and three
 	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench

@@ -118,6 +118,11 @@ $(WHEELS): .venv/%.stamp: $(SOURCES)
 	@tools/scripts/need go
 	@$(STEP) "build of actionlint" tools/scripts/quietly env CGO_ENABLED=0 GOBIN="$(CURDIR)/.cache" go install -gcflags='all=-N -l' github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
 
+# Outside the project, whose compiler flags it must not get.
+.cache/nisshi.stamp:
+	@$(STEP) "build of Nisshi" tools/scripts/quietly sh -c 'cd / && cargo install nisshi --version 0.8.1 --locked --no-default-features --features libsql,dynostore --root "$(CURDIR)/.cache/nisshi"'
+	@touch $@
+
 .cache/minio.stamp:
 	@tools/scripts/need micromamba
 	@$(STEP) "MinIO" tools/scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/minio" --override-channels --channel conda-forge minio-server=2025.01.20.14.49.07
