@@ -104,6 +104,19 @@ def test_a_bad_record_stops_the_table_or_is_a_dead_letter(directory: Lake, bad: 
     assert EMAIL.encode() not in stored_bytes(directory.to)
 
 
+def test_a_stopped_export_does_not_repeat_its_dead_letters(directory: Lake) -> None:
+    dead = f"{directory.topic}-dead"
+    directory.send([{"email": EMAIL}])
+    directory.export(drop="email")
+    send_text(directory, "garbage")
+    directory.send([{"email": EMAIL, "contact": EMAIL}] * 2)
+    for _ in range(2):
+        with pytest.raises(MisuseError, match="`contact`"):
+            directory.export(dead_letters=dead)
+    directory.export(dead_letters=dead, drop="contact")
+    assert headwater.scan(dead, directory.target, value_format="bytes").count() == 1
+
+
 def test_a_dropped_field_can_have_any_type_and_any_keys(directory: Lake) -> None:
     for value in (1, {EMAIL: 1}, [EMAIL]):
         directory.send([{"contacts": value}])

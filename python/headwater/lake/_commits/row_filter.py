@@ -13,21 +13,30 @@ from headwater.lake._state.dead_letters import Span, covering
 from headwater.lake._state.state import State
 
 SendDeadLetters = Callable[[list[BadRecord]], object]
+# Dead letters wait until all rows of their commit have passed the checks. Otherwise each attempt of a stopped export
+# would repeat them. More than this many bytes are sent at once.
+_WAITING_BYTES_MAX = 32 << 20
+# About the memory of a `BadRecord` without its key and value.
+_RECORD_BYTES = 500
 
 
 class RowFilter:
-    """Filters the rows of one commit. `dead_letters` has the offsets of the records that it has sent so far."""
+    """Filters the rows of one commit. `dead_letters` has the offsets of the records that it has left out so far."""
 
     def __init__(self, records: ExportPlan, state: State, send_dead_letters: SendDeadLetters | None) -> None:
         self.dead_letters: tuple[Span, ...] = ()
         self._records = records
         self._state = state
         self._send = send_dead_letters
+        self._waiting: list[BadRecord] = []
+        self._waiting_bytes = 0
 
     def good_rows(self, batches: Iterator[TableRows]) -> Iterator[TableRows]:
         while True:
             with fetching(self._records), with_export_hints(self._records, self._state):
                 rows = next(batches, None)
+            if rows is None or self._waiting_bytes > _WAITING_BYTES_MAX:
+                self._send_waiting()
             if rows is None:
                 return
             if good := self._with_rules(rows) if self._state.reading.rules else self._without_dead_letters(rows):
@@ -46,5 +55,15 @@ class RowFilter:
         good, bad = rows.split_bad()
         if bad:
             self.dead_letters = covering([*self.dead_letters, *starmap(Span.of, places)])
-            self._send([BadRecord(self._state.topic, *record) for record in bad])
+            records = [BadRecord(self._state.topic, *record) for record in bad]
+            self._waiting += records
+            self._waiting_bytes += sum(
+                _RECORD_BYTES + len(each.key or b"") + len(each.value or b"") for each in records
+            )
         return good
+
+    def _send_waiting(self) -> None:
+        if self._send and self._waiting:
+            self._send(self._waiting)
+        self._waiting = []
+        self._waiting_bytes = 0
