@@ -31,8 +31,8 @@ use rand::{Rng, RngExt, SeedableRng};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// The last version of Produce that identifies topics by name.
-const VERSION: i16 = 12;
+/// The last version of Produce that Nisshi supports. It identifies topics by name.
+const VERSION: i16 = 11;
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// The limit for each response, and for a new topic to become ready.
 const TIMEOUT: Duration = Duration::from_secs(60);
