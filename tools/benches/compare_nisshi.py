@@ -4,7 +4,7 @@
 
 Nisshi stores its records in SQLite, its only engine that keeps them without another server. It uses a write-ahead log
 with `synchronous=normal`, so it acknowledges records before they are synced, like "Headwater, no fsync". The writes are
-those of produce_load.py. kcat then reads the records of the large requests.
+those of produce_load.py. confluent-kafka then reads the records of the large requests.
 """
 
 from __future__ import annotations
@@ -12,9 +12,10 @@ from __future__ import annotations
 import argparse
 import subprocess
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
+import confluent_kafka
 import headwater
 from compare_apache_kafka import PARTITIONS, REPOSITORY, Contestant, Headwater, Server, data_folder, free_port
 from produce_load import WORKLOADS, generate
@@ -54,14 +55,19 @@ def create_topic(contestant: Contestant, topic: str) -> None:
 
 
 def read_rate(bootstrap: str, topic: str) -> float:
-    """Returns the records per second at which kcat reads a whole topic."""
+    """Returns the records per second at which confluent-kafka reads a whole topic."""
     with headwater.Admin(bootstrap) as admin:
         count = sum(admin.list_offsets([(topic, partition) for partition in range(PARTITIONS)]).values())
+    settings = {"group.id": "bench", "enable.auto.commit": False, "fetch.queue.backoff.ms": 10}
     began = time.perf_counter()
-    sizes = subprocess.check_output(["kcat", "-C", "-q", "-b", bootstrap, "-t", topic, "-c", str(count), "-f", "%S\n"])
-    seconds = time.perf_counter() - began
-    assert sizes == b"%d\n" % WORKLOADS[READ].record_bytes * count, "kcat has read other records"
-    return count / seconds
+    with closing(confluent_kafka.Consumer({"bootstrap.servers": bootstrap, **settings})) as consumer:
+        consumer.assign([confluent_kafka.TopicPartition(topic, partition, 0) for partition in range(PARTITIONS)])
+        left = count
+        while left:
+            sizes = [len(record.value()) for record in consumer.consume(min(left, 10_000), timeout=30)]
+            assert set(sizes) == {WORKLOADS[READ].record_bytes}, "the broker has returned other records, or none"
+            left -= len(sizes)
+        return count / (time.perf_counter() - began)
 
 
 def main() -> None:

@@ -82,7 +82,7 @@ benchmark-load: .venv/tools.stamp kafka-jars ## compare one server with Apache K
 	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
 	@$(PY) tools/benches/produce_load.py $(BENCH_ARGS)
 
-benchmark-nisshi: .venv/release.stamp .cache/nisshi.stamp programs ## compare one server with Nisshi, another broker in Rust
+benchmark-nisshi: .venv/release.stamp .cache/nisshi.stamp ## compare one server with Nisshi, another broker in Rust
 	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
 	@$(PY) tools/benches/compare_nisshi.py $(BENCH_ARGS)
 
