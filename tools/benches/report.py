@@ -84,7 +84,7 @@ PARTS = {
     "backup": Part("backup.py"),
     "features": Part(
         "features.py --rounds 2",
-        r"^(`sql\(\)`, 100:|`SqlSink`, append to SQLite, 100,000|a job with windows, 300|`restore`.*100:)",
+        r"^(`sql\(\)`, 100:|`SqlSink`, upsert to SQLite, 100,000|a job with windows, 300|`restore`.*100:)",
     ),
 }
 SUMMARY = [
