@@ -65,7 +65,9 @@ def stored_bytes(folder: str | Path) -> bytes:
         content = path.read_bytes() if path.is_file() else b""
         parts += [unquote(str(path)).encode(), content]
         if content.startswith(b"PAR1"):
-            parts.append(str(pq.ParquetFile(io.BytesIO(content)).read().to_pylist()).encode())
+            # With pyarrow 18, `read` fails for a file without rows.
+            file = pq.ParquetFile(io.BytesIO(content))
+            parts += [str(file.read_row_group(at).to_pylist()).encode() for at in range(file.num_row_groups)]
         elif content.startswith(b"Obj"):
             parts.append(str(list(fastavro.reader(io.BytesIO(content)))).encode())
     return b"\n".join(parts)
