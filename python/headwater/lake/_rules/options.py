@@ -14,7 +14,7 @@ from headwater._sources.names import DECODED
 from headwater.errors import MisuseError
 from headwater.lake._state.rules import SECRET_VARIABLE, Rules, filtered_field, other_secret_error
 
-# Whoever guesses the secret can test whether a table has a given value.
+# A short secret could be guessed, which would reveal whether a table has a given value.
 _SECRET_LENGTH_MIN = 16
 _Option = Literal["drop", "hash", "keep", "filter"]
 # `FIELD`, or `TOPIC:FIELD` with a name or a pattern, such as `orders.*:user.email`.
