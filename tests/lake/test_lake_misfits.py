@@ -92,6 +92,15 @@ def test_chosen_types_name_the_same_choices(directory: Lake, count: int) -> None
         directory.export()
 
 
+def test_raw_values_without_their_reason_do_not_accept_a_misfit(directory: Lake) -> None:
+    send_text(directory, "not JSON")
+    start_with(directory, 404, "timeout", columns=["n", "v", "__value_raw"])
+    with pytest.raises(CorruptRecordError, match=f"(?s)timeout.*{CHOICES}"):
+        directory.export()
+    with pytest.raises(CorruptRecordError, match="timeout"):
+        directory.scan()
+
+
 def test_the_current_state_stops_too(directory: Lake) -> None:
     with headwater.Producer(directory.target) as producer:
         producer.send(directory.topic, {"n": 0, "v": 404}, key="a").result()

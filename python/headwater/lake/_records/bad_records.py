@@ -14,6 +14,7 @@ from headwater.lake._records.columns import ERROR_COLUMNS
 from headwater.lake._records.plans import fetching
 from headwater.lake._state.reading import BadRows, Reading
 from headwater.lake._state.state import State
+from headwater.lake._tables.stored_rows import raw_without_error
 
 
 class Destination(Enum):
@@ -51,6 +52,8 @@ def first_misfit(records: ExportPlan, state: State) -> str | None:
     # Without these columns, the decoder itself stops at a bad record.
     if not (may_have_misfits(records, state) and {*ERROR_COLUMNS} & {*TableColumns(records).names}):
         return None
+    if reasons := raw_without_error(TableColumns(records)):
+        records = records.select([*(records.selection or ()), *reasons])
     with fetching(records):
         for rows in records.batches(with_records=True):
             if misfit := rows.first_misfit():
