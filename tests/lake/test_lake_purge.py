@@ -73,6 +73,36 @@ def test_other_spellings_of_a_local_folder(directory: Lake, tmp_path: Path, sche
     assert owner.rows("n") == [(1,)]
 
 
+def test_the_file_client_of_fsspec(directory: Lake, tmp_path: Path) -> None:
+    # An export would use its own client for a local `warehouse`.
+    client = {"py-io-impl": "pyiceberg.io.fsspec.FsspecFileIO"}
+    catalog = SqlCatalog("test", uri=f"sqlite:///{tmp_path}/catalog.db", **client)
+    catalog.create_namespace("raw", {"location": (tmp_path / "files").as_uri()})
+    owner = IcebergOwner(directory, catalog, "raw.people")
+    export_after_a_kill(owner.lake, partition_by="name", **owner.options)
+    purge(owner)
+    assert b"annabel" not in stored_bytes(tmp_path / "files")
+    assert owner.rows("n") == [(1,)]
+
+
+def test_the_metadata_of_a_commit_that_the_catalog_has_not_stored(owner: IcebergOwner, tmp_path: Path) -> None:
+    owner.add({"name": "bob"})
+    owner.lake.send([{"name": "annabel", "seen": {"annabel@example.com": 1}}])
+    write = SqlCatalog._write_metadata
+
+    def write_and_die(*arguments: Any, **options: Any) -> None:
+        write(*arguments, **options)
+        raise MisuseError("killed")
+
+    with patch.object(SqlCatalog, "_write_metadata", staticmethod(write_and_die)), pytest.raises(MisuseError):
+        owner.lake.export(**owner.options)
+    assert b"annabel@" in b"".join(path.read_bytes() for path in tmp_path.rglob("*.metadata.json"))
+    owner.lake.export(**owner.options)
+    purge(owner)
+    assert b"annabel" not in stored_bytes(tmp_path / "files")
+    assert owner.rows("n") == [(0,)]
+
+
 def test_the_manifests_of_a_killed_export_in_a_directory(new_lake: Callable[..., Lake]) -> None:
     table = new_lake("iceberg")
     table.send([{"name": "eve"}])
@@ -100,7 +130,7 @@ def test_the_files_of_others_stay(owner: IcebergOwner, tmp_path: Path) -> None:
     export_after_a_kill(owner.lake, **owner.options)
     headwater.export(owner.lake.topic, owner.lake.target, "raw.other", catalog=owner.catalog)
     copies = []
-    for file in [each for each in (tmp_path / "files").rglob("*") if each.suffix in (".parquet", ".avro")]:
+    for file in [each for each in (tmp_path / "files").rglob("*") if each.suffix in (".parquet", ".avro", ".json")]:
         folder = Path(owner.table().location().removeprefix("file://"), file.parent.name)
         (folder / "saved").mkdir(exist_ok=True)
         names = [f"saved/{file.name}", f"old-{file.name}", *([] if folder == file.parent else [file.name])]

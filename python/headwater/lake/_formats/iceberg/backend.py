@@ -68,7 +68,7 @@ class Backend(ABC):
 
     @abstractmethod
     def own_data_files(self, table: PyIcebergTable) -> set[str]:
-        """Returns the data files that exporters have written, listed or not, as its `storage` names them."""
+        """Returns the files besides manifests that exporters have written, listed or not, as `storage` names them."""
 
     @abstractmethod
     def purge_metadata(self, table: PyIcebergTable) -> None:

@@ -94,6 +94,13 @@ def list_locations(client: FileIO, folder: str) -> list[str]:
         if (found := client._object(folder)) is not None:
             return [folder + path.removeprefix(found.path) for path in found.store.paths(found.path)]
         client = client._default_io(folder)
+    # This import is slow, and only a purge needs it.
+    from pyiceberg.io.fsspec import FsspecFileIO
+
+    if isinstance(client, FsspecFileIO):
+        system = client.new_input(folder)._fs
+        system.invalidate_cache()
+        return [folder + path.removeprefix(system._strip_protocol(folder)) for path in system.find(folder)]
     if not isinstance(client, PyArrowFileIO):
         raise StorageError(f"pyiceberg's `{type(client).__name__}` cannot list `{folder}`")
     scheme, host, root = client.parse_location(folder, client.properties)

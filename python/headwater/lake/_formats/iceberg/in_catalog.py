@@ -23,7 +23,7 @@ from headwater.lake._formats.iceberg.backend import Backend, IcebergStorage
 from headwater.lake._formats.iceberg.catalogs import create_table, open_catalog
 from headwater.lake._formats.iceberg.columns import new_table
 from headwater.lake._formats.iceberg.glue import for_commits
-from headwater.lake._formats.iceberg.own_files import own_data_files
+from headwater.lake._formats.iceberg.own_files import own_data_files, unlisted_metadata_files
 from headwater.lake._formats.iceberg.transaction import FORMAT_VERSION_MAX
 from headwater.lake._formats.iceberg.updates import Updates
 from headwater.lake._formats.shared import STATE_PROPERTY
@@ -114,7 +114,7 @@ class CatalogBackend(Backend):
         return PyIcebergTable(base.name(), metadata, response.metadata_location, base.io, base.catalog, base.config)
 
     def own_data_files(self, table: PyIcebergTable) -> set[str]:
-        return own_data_files(table)
+        return own_data_files(table) | unlisted_metadata_files(table)
 
     def purge_metadata(self, table: PyIcebergTable) -> None:
         # A version only lists the last ones before it, so the oldest of these leads to the others.

@@ -11,6 +11,7 @@ from contextlib import suppress
 from itertools import takewhile
 from posixpath import basename
 
+from pyiceberg.serializers import Compressor
 from pyiceberg.table import Table as PyIcebergTable
 
 from headwater.errors import StorageError
@@ -18,6 +19,7 @@ from headwater.lake._formats.iceberg.files import list_locations, local_path
 from headwater.lake._stores.file_names import is_own_data_path, is_own_name, new_name
 
 MANIFEST_SUFFIX = ".avro"
+_METADATA_FILE = re.compile(r"/\d+-[0-9a-f-]{36}(\.gz)?\.metadata\.json")
 
 
 def new_manifest_name(table: PyIcebergTable, prefix: str) -> str:
@@ -35,6 +37,25 @@ def own_manifests(table: PyIcebergTable) -> set[str]:
 
     found = list_locations(table.io, provider.metadata_path)
     return {each for each in found if is_own(basename(each)) and provider.new_metadata_location(basename(each)) == each}
+
+
+def unlisted_metadata_files(table: PyIcebergTable) -> set[str]:
+    """Returns the metadata files of a table in a catalog that its history lacks, such as those of failed commits.
+
+    They have the names of fields, which can be email addresses. The catalog names them, so only their content shows
+    the table.
+    """
+    folder = table.location_provider().metadata_path
+    listed = {basename(each.metadata_file) for each in table.metadata.metadata_log}
+
+    def is_of_table(location: str) -> bool:
+        with suppress(FileNotFoundError), table.io.new_input(location).open() as stream:
+            content = Compressor.get_compressor(location).stream_decompressor(stream).read()
+            return str(table.metadata.table_uuid).encode() in content
+        return False
+
+    found = [each for each in list_locations(table.io, folder) if _METADATA_FILE.fullmatch(each.removeprefix(folder))]
+    return {each for each in found if basename(each) not in listed and is_of_table(each)}
 
 
 def own_data_files(table: PyIcebergTable) -> set[str]:

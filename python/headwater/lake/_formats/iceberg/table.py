@@ -114,7 +114,7 @@ class IcebergTable(SharedTable):
 
     def delete_unlisted(self, paths: set[str]) -> None:
         table = self._loaded
-        used = [file.path for file in self.entries()]
+        used = [table.metadata_location, *(file.path for file in self.entries())]
         with self._backend.conflict_if_outdated(table), self._backend.errors():
             for snapshot in table.snapshots():
                 used += [snapshot.manifest_list, *(each.manifest_path for each in snapshot.manifests(table.io))]
