@@ -123,3 +123,24 @@ def test_a_child_process_opens_its_own_database(broker, opened):
         finally:
             os._exit(2)
     assert os.waitpid(child, 0)[1] == 0
+
+
+def test_a_parsed_statement_is_not_reused_once_a_view_changes_its_meaning(broker, topic):
+    with headwater.Producer(broker) as producer:
+        producer.send_arrow(topic, pa.table({"a": [1], "b": [2]}))
+    query = f'SELECT "{topic}".a, other.a FROM "{topic}", other'
+    assert headwater.sql(query, broker, tables={"other": pa.table({"a": [3]})}).fetchall() == [(1, 3)]
+    # The plan of the first call has no column `b`.
+    view = f'CREATE VIEW other AS SELECT b AS a FROM "{topic}" WHERE __offset = 0'
+    assert headwater.sql(f"{view}; {query}", broker).fetchall() == [(1, 2)]
+
+
+def test_a_topic_is_gone_after_its_query(broker, topic):
+    with headwater.Producer(broker) as producer:
+        producer.send_arrow(topic, pa.table({"a": [1]}))
+    result = headwater.sql(f'FROM "{topic}"', broker)
+    assert result.query(
+        "own", "SELECT count(*) FROM duckdb_views() WHERE NOT internal AND view_name <> 'own'"
+    ).fetchall() == [(0,)]
+    script = f'FROM "{topic}"; CREATE TABLE "{topic}" AS SELECT a + 1 AS a FROM "{topic}"; FROM "{topic}"'
+    assert headwater.sql(script, broker).fetchall() == [(2,)]

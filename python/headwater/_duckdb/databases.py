@@ -29,19 +29,12 @@ THREADS_MAX = 256
 IDLE_DATABASES_MAX = 2
 # The settings that we set for each call, so they need no lock.
 _OWN_SETTINGS = ["TimeZone", "threads", "temp_directory", "enable_progress_bar", "allow_persistent_secrets"]
-_INVALIDATION = "default_transaction_invalidation_policy"
 # The oldest database is the default of new connections, so `memory` comes first.
 # `ATTACH OR REPLACE` would keep a database in memory. The last statement fails if secrets were used.
 _CLEAR = f"""
     USE {RESULT_DATABASE}; DETACH memory; ATTACH ':memory:' AS memory; USE memory;
     DETACH {RESULT_DATABASE}; ATTACH ':memory:' AS {RESULT_DATABASE};
     SET allow_persistent_secrets = true
-"""
-# This query itself takes a little memory.
-_IS_EMPTY = """
-    SELECT (SELECT count(*) = 2 FROM duckdb_databases() WHERE database_name NOT IN ('system', 'temp'))
-        AND (SELECT bool_and(memory_usage_bytes <= if(tag = 'EXTERNAL_FILE_CACHE', 0, 1e6)) FROM duckdb_memory())
-        AND NOT current_setting('enable_logging')::BOOLEAN
 """
 
 # By process id, because a child process lacks the threads of an inherited database.
@@ -61,7 +54,7 @@ def connect(engine: Any, threads: object, *, is_one_query: bool) -> duckdb.DuckD
     # By default, DuckDB would spill into the working directory.
     spill = tempfile.mkdtemp(prefix="headwater-sql-")
     if is_one_query:
-        database = _take_idle(engine, spill) or _locked(engine, _open(engine, spill))
+        database = _take_idle(engine, spill) or _locked(_open(engine, spill))
         connection = database.cursor()
         weakref.finalize(connection, _give_back, engine, database, os.getpid()).atexit = False
     else:
@@ -76,24 +69,19 @@ def _open(engine: Any, spill: str) -> duckdb.DuckDBPyConnection:
     config = {"temp_directory": spill, "python_enable_replacements": False}
     database: duckdb.DuckDBPyConnection = engine.connect(config=config)
     database.execute(f"ATTACH ':memory:' AS {RESULT_DATABASE}")
+    # A failed search for bounds must not end the transaction of its statement. DuckDB 1.5 needs no setting for that.
+    if not engine.__version__.startswith("1."):
+        database.execute("SET GLOBAL default_transaction_invalidation_policy = 'SYNTACTIC_ERRORS_DO_NOT_INVALIDATE'")
     return database
 
 
-def _locked(engine: Any, database: duckdb.DuckDBPyConnection) -> duckdb.DuckDBPyConnection:
-    names = _OWN_SETTINGS if _is_version_1(engine) else [*_OWN_SETTINGS, _INVALIDATION]
-    database.execute(f"SET allowed_configs = {names}; SET lock_configuration = true")
+def _locked(database: duckdb.DuckDBPyConnection) -> duckdb.DuckDBPyConnection:
+    database.execute(f"SET allowed_configs = {_OWN_SETTINGS}; SET lock_configuration = true")
     return database
-
-
-def _is_version_1(engine: Any) -> bool:
-    return bool(engine.__version__.startswith("1."))
 
 
 def _configure(engine: Any, connection: duckdb.DuckDBPyConnection, threads: object) -> None:
     connection.execute("SET TimeZone = 'UTC'")
-    # A failed search for bounds must not end the transaction of its statement. DuckDB 1.5 needs no setting for that.
-    if not _is_version_1(engine):
-        connection.execute(f"SET {_INVALIDATION} = 'SYNTACTIC_ERRORS_DO_NOT_INVALIDATE'")
     # Ignore an invalid value here, because the first scan reports it.
     if isinstance(threads, int) and 1 <= threads <= THREADS_MAX:
         connection.execute(f"SET threads = {threads:d}")
@@ -118,5 +106,17 @@ def _give_back(engine: Any, database: duckdb.DuckDBPyConnection, process_id: int
     """Frees the result, and keeps the database if that leaves it empty. The garbage collector may call this."""
     if process_id == os.getpid():
         with suppress(engine.Error):
-            if database.execute(f"{_CLEAR}; {_IS_EMPTY}").fetchall() == [(True,)]:
+            database.execute(_CLEAR)
+            if _is_empty(database):
                 _idle[process_id].append(database)
+
+
+def _is_empty(database: duckdb.DuckDBPyConnection) -> bool:
+    """Compares in Python, because DuckDB takes longer to plan one query with aggregates than to run these two."""
+    names = {name for (name,) in database.execute("SELECT database_name FROM duckdb_databases()").fetchall()}
+    uses = database.execute("SELECT tag, memory_usage_bytes, current_setting('enable_logging') FROM duckdb_memory()")
+    # The query itself takes a little memory.
+    return names == {"memory", RESULT_DATABASE, "system", "temp"} and all(
+        size <= (0 if tag == "EXTERNAL_FILE_CACHE" else 1e6) and not is_logging
+        for tag, size, is_logging in uses.fetchall()
+    )

@@ -107,6 +107,7 @@ class Executor:
                 samples[view] = reader.sample(view, need)
         if not any(samples.values()) or len(samples) < len(needs):
             return
+        self._views.begin_attempt()
         for view, need in needs.items():
             source = samples[view] or reader.read(view, need, Effort()).source
             self._views.register(view.table, Rows(source, None, self._names, self._watch, self._failures))
@@ -157,9 +158,8 @@ class Executor:
 
     def _read(self, reader: Reader, needs: Mapping[View, Need], effort: Effort) -> list[Part]:
         """Begins an attempt, and gives each view its rows."""
-        self._views.reset()
+        self._views.begin_attempt()
         self._files = []
-        self._connection.execute(f"DROP TABLE IF EXISTS {RESULT}")
         # Within a transaction, `now()` is the same for the bounds and for the statement.
         has_conditions = any(need.has_conditions for need in needs.values())
         if has_conditions:
@@ -199,11 +199,11 @@ class Executor:
         result = self._connection.sql(self._text, params=self._params)
         has_rows = result is not None and not self._is_status(result)
         if has_rows:
-            self._without_repeats(query, result).create(RESULT)
+            self._views.store(self._without_repeats(query, result))
         # A file that is gone now was still there when DuckDB read it.
         if any(stored.was_replaced() for stored in self._files):
             raise _file_changed()
-        self._connection.commit()
+        self._views.commit()
         return self._connection.table(RESULT) if has_rows else None
 
     def _without_repeats(self, query: Query | None, result: duckdb.DuckDBPyRelation) -> duckdb.DuckDBPyRelation:

@@ -11,6 +11,7 @@ from headwater._process.extras import require
 
 # The beginning of a token: a name in double quotes, a string, or a word.
 _NAME = re.compile(r""""((?:[^"]|"")*)"|'((?:[^']|'')*)'|(\w+)""")
+_WORD = re.compile(r"\w+")
 _PIVOTS = ("pivot", "pivot_wider")
 _AFTER_PIVOT_COLUMNS = ("using", "group", "order", "limit", "offset", ")", ";", "")
 _ALL_TABLES = f"""
@@ -32,13 +33,13 @@ def tokens(text: str) -> list[str]:
 
 def keyword(token: str) -> str:
     """Returns the word that a token or a statement begins with, in lower case. Otherwise, its first character."""
-    end = next((at for at, letter in enumerate(token) if not (letter.isalnum() or letter == "_")), len(token))
-    return token[: end or 1].lower()
+    word = _WORD.match(token)
+    return (word[0] if word else token[:1]).lower()
 
 
 def words(text: str) -> list[str]:
     """Returns all parts of a text that could be the name of a topic, also those in quotes."""
-    return "".join(letter if letter.isalnum() or letter in "._-" else " " for letter in text).split()
+    return re.findall(r"[\w.-]+", text)
 
 
 def names(text: str) -> set[str]:

@@ -222,12 +222,13 @@ class Session:
             records = open_topic(view.topics)
             return current_state(records, self._options) if view.is_state else records
 
-        query = self._views.parser(text).parse(text)
-        self._views.create(text, params, topics, self._scans)
+        query = self._views.parse(text)
+        needs = plan(query) if query else {}
+        self._views.create(text, params, topics, self._scans, needs)
         executor = Executor(
             self._views, text, params, open_view, stop.watch, expects_merges=expects_merges, needs_zone=self._needs_zone
         )
-        result = executor.run(query, plan(query) if query else {})
+        result = executor.run(query, needs)
         self.has_read_json |= executor.has_json
         self._needs_zone = self._needs_zone and not sets_zone(text)
         return result

@@ -2,7 +2,8 @@
 
 Each topic that a statement may mean is a temporary view of a table that does not exist yet. The executor registers the
 rows of that table if the plan needs them, or if DuckDB reports that they are missing. So DuckDB alone decides what a
-name means, and an unused topic is never read.
+name means, and an unused topic is never read. A topic that the plan of a plain query needs has no such view: its rows
+are registered under its own name, which saves four statements.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import duckdb
 import pyarrow as pa
 
 from headwater._duckdb import files
-from headwater._duckdb.query import PLACEHOLDER, STATE
+from headwater._duckdb.query import PLACEHOLDER, RESULT, STATE, Query
 from headwater._duckdb.script import defined_name, keyword, names, quoted, words
 from headwater._duckdb.syntax import Parser
 from headwater.lake._readers.local_files import LocalFiles
@@ -25,12 +26,22 @@ if duckdb.__version__.startswith("1."):
 else:
     duckdb1 = None  # type: ignore[assignment]
 
+_STATE_MACRO = f"""
+    CREATE TEMP MACRO IF NOT EXISTS current_state(topic) AS TABLE FROM query_table('"{STATE}' || topic || '"')
+"""
+_PARSED_COUNT_MAX = 64
+_PARSED_LENGTH_MAX = 4096
+# The recent statements that were parsed without any view, macro or setting of the user.
+_parsed: dict[str, Query | None] = {}
+
 
 class View(NamedTuple):
     """The records of a topic, or its current state. `topics` has several names if they differ only in case."""
 
     topics: tuple[str, ...]
     is_state: bool = False
+    # Whether the rows are registered under `name`.
+    is_direct: bool = False
 
     @property
     def name(self) -> str:
@@ -38,7 +49,7 @@ class View(NamedTuple):
 
     @property
     def table(self) -> str:
-        return f"rows of ({self.name})"
+        return self.name if self.is_direct else f"rows of ({self.name})"
 
 
 class Macro(NamedTuple):
@@ -64,15 +75,26 @@ class Views:
         self._definitions = ""
         # The names that each view, macro and prepared statement uses.
         self._names_in: dict[str, set[str]] = {}
-        connection.execute(
-            f"""CREATE TEMP MACRO current_state(topic) AS TABLE FROM query_table('"{STATE}' || topic || '"')"""
-        )
+        # Whether there may be a transaction to roll back, and a result to drop. Each takes a statement.
+        self._is_in_attempt = False
+        self._has_result = False
+        self._has_macro = False
 
-    def parser(self, statement: str) -> Parser:
-        """Returns a parser for a statement, which knows the views and macros of the user."""
+    def parse(self, statement: str) -> Query | None:
+        """Returns the result of `Parser.parse`, with the views and macros of the user."""
+        is_cached = not self._definitions and len(statement) <= _PARSED_LENGTH_MAX
+        if is_cached:
+            with suppress(KeyError):
+                return _parsed[statement]
         # Only a limit needs to know the scalar functions, and listing them is slow.
         has_limit = "limit" in (self._definitions + statement).lower()
-        return Parser(self.connection, self.user_views(), set(self.user_macros()), finds_scalars=has_limit)
+        parser = Parser(self.connection, self.user_views(), set(self.user_macros()), finds_scalars=has_limit)
+        query = parser.parse(statement)
+        if is_cached:
+            if len(_parsed) >= _PARSED_COUNT_MAX:
+                _parsed.clear()
+            _parsed[statement] = query
+        return query
 
     def user_views(self) -> dict[str, str]:
         """Returns the `CREATE` statement of each view of the user. It is empty if two schemas have that name."""
@@ -91,13 +113,25 @@ class Views:
         )
         return {name: Macro([each.lower() for each in parameters], query or "") for name, parameters, query in found}
 
-    def create(self, text: str, params: Any, topics: list[str], scans: Iterable[str]) -> None:
-        """Creates views for the user's `scans`, and for the `topics` that a statement may mean."""
-        views = [*self._mentioned(f"{text} {params or ''}", topics), *(View((name,)) for name in scans)]
-        if "current_state" in (self._definitions + text).lower() and not _shows_tables(text):
+    def create(self, text: str, params: Any, topics: list[str], scans: Iterable[str], planned: Collection[str]) -> None:
+        """Creates views for the user's `scans`, and for the `topics` that a statement may mean.
+
+        `planned` has the tables in the plan of the statement, in lower case.
+        """
+        has_state = "current_state" in (self._definitions + text).lower()
+        is_plain = bool(planned) and not has_state and keyword(text) in ("select", "from", "with")
+        if not (is_plain or self._has_macro):
+            self.connection.execute(_STATE_MACRO)
+            self._has_macro = True
+        mentioned = self._mentioned(f"{text} {params or ''}", topics)
+        views = [view._replace(is_direct=is_plain and view.name.lower() in planned) for view in mentioned]
+        views += [View((name,)) for name in scans]
+        if has_state and not _shows_tables(text):
             views += [view._replace(is_state=True) for view in views]
         for view in views:
             self.current.append(view)
+            if view.is_direct:
+                continue
             # DuckDB wants some columns now, and looks them up again each time that it uses the view.
             self.register(view.table, pa.table({PLACEHOLDER: pa.nulls(0)}))
             self.connection.execute(f"CREATE TEMP VIEW {quoted(view.name)} AS FROM {quoted(view.table)}")
@@ -138,18 +172,37 @@ class Views:
         self._registered.append(name)
         self.connection.register(name, duckdb1.Dataset(rows) if duckdb1 else rows)
 
-    def reset(self) -> None:
-        """Ends an attempt to run a statement: rolls back its transaction, and removes all rows."""
-        with suppress(duckdb.TransactionException):
-            self.connection.rollback()
+    def begin_attempt(self) -> None:
+        """Removes what is left of an earlier attempt to run a statement, and the last result."""
+        self._reset()
+        if self._has_result:
+            self.connection.execute(f"DROP TABLE IF EXISTS {RESULT}")
+        self._is_in_attempt = True
+
+    def store(self, result: duckdb.DuckDBPyRelation) -> None:
+        """Runs a query, and keeps its rows in the table `RESULT`."""
+        self._has_result = True
+        result.create(RESULT)
+
+    def commit(self) -> None:
+        self.connection.commit()
+        self._is_in_attempt = False
+
+    def _reset(self) -> None:
+        """Rolls back the transaction of an attempt, and removes all rows."""
+        if self._is_in_attempt:
+            with suppress(duckdb.TransactionException):
+                self.connection.rollback()
+            self._is_in_attempt = False
         self._unregister()
 
     def drop(self) -> None:
         """Undoes `create`, also if it was interrupted."""
-        self.reset()
+        self._reset()
         while self.current:
             view = self.current.pop()
-            self.connection.execute(f"DROP VIEW IF EXISTS temp.{quoted(view.name)}")
+            if not view.is_direct:
+                self.connection.execute(f"DROP VIEW IF EXISTS temp.{quoted(view.name)}")
 
     def _unregister(self) -> None:
         while self._created:
