@@ -10,6 +10,9 @@ from uuid import UUID
 from headwater._dataframes import dates, variants
 from headwater.errors import MisuseError
 
+# Fewer values are converted in less time than it takes to hand them to other threads.
+_THREADED_VALUES_MIN = 20_000
+
 
 def to_send(data: Any) -> tuple[Any, bool]:
     """Returns the data that `send_arrow` reads, and whether all of it is in memory."""
@@ -127,7 +130,9 @@ def to_pandas(table: Any) -> Any:
     others = dates.as_timestamps(table.select(plain))
     described = others.replace_schema_metadata({"pandas": json.dumps({"index_columns": [], "columns": nullable})})
     # The option keeps the integers inside structs and lists exact.
-    frame = described.to_pandas(integer_object_nulls=True)
+    frame = described.to_pandas(
+        integer_object_nulls=True, use_threads=len(described) * len(plain) >= _THREADED_VALUES_MIN
+    )
     if exact:
         # Add the columns together, because each `insert` would take time for all of them.
         frame.columns = plain

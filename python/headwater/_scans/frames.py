@@ -84,7 +84,8 @@ def _warn_of_lost_types(columns: TableColumns) -> None:
 def data_frame(source: Source) -> Any:
     with status_line.task("reading"):
         source.prepare(keeps_all=True)
-        return pl.concat([pl.DataFrame(schema=_schema(source)), *_frames(source)])
+        schema = _schema(source)
+        return pl.concat(list(_frames(source)) or [pl.DataFrame(schema=schema)])
 
 
 def lazy_frame(source: Source) -> Any:
