@@ -32,7 +32,7 @@ DAY = 86_400
 def clock(monkeypatch: pytest.MonkeyPatch) -> Mock:
     """Starts in the last second of 5 March 2026."""
     monkeypatch.setattr(
-        "headwater.lake._commits.retention.time", clock := Mock(return_value=MARCH_1_MS / 1000 + 5 * DAY - 1)
+        "headwater.lake._commits.maintenance.time", clock := Mock(return_value=MARCH_1_MS / 1000 + 5 * DAY - 1)
     )
     return clock
 

@@ -18,7 +18,7 @@ import polars as pl
 import pytest
 from headwater import lake
 from headwater.errors import AuthorizationError, CorruptRecordError, HeadwaterError
-from headwater.lake._commits.failures import FailureRecorder
+from headwater.lake._commits.failures import recording_failures
 from headwater.lake._formats.detection import open_existing
 from headwater.lake._records.plans import Plans
 from headwater.lake._state.failure import Failure
@@ -191,10 +191,12 @@ def test_an_old_error_is_cleared_after_an_outage(directory: Lake) -> None:
     directory.export()
     table, _ = open_existing(directory.to, None)
     table.set_failure(Failure(directory.topic, "stopped", 0))
-    recorder = FailureRecorder(directory.topic)
-    with patch.object(table, "set_failure", side_effect=OSError), recorder.recording(table, is_unattended=True):
+    with (
+        patch.object(table, "set_failure", side_effect=OSError),
+        recording_failures(table, directory.topic, is_unattended=True),
+    ):
         table.refresh()
     assert lake.status(directory.to, directory.target)[0].error == "stopped"
-    with recorder.recording(table, is_unattended=True):
+    with recording_failures(table, directory.topic, is_unattended=True):
         table.refresh()
     assert lake.status(directory.to, directory.target)[0].error is None

@@ -433,7 +433,7 @@ def test_a_period_gets_its_late_records(directory: Lake) -> None:
 
 
 def test_a_first_export_is_one_commit(directory: Lake, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setattr("headwater.lake._commits.commit_loop.COMMIT_RECORDS", 2)
+    monkeypatch.setattr("headwater.lake._commits.transfer.COMMIT_RECORDS", 2)
     directory.send([{"code": 1}] * 4 + [{"code": "a"}])
     visible = []
     with pytest.warns(RuntimeWarning, match="no type holds"):

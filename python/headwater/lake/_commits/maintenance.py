@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
-from datetime import date
+import sys
+from datetime import date, timedelta
+from time import time
 
 from headwater._runtime.waits import waiting
 from headwater.lake._commits.checks import check_has_periods
 from headwater.lake._commits.merge import merge_files
-from headwater.lake._commits.retention import Expiry, prune
+from headwater.lake._commits.retention import GRACE, prune
+from headwater.lake._messages import warn
 from headwater.lake._options import Settings
 from headwater.lake._records.plans import Plans
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import SLOW_SECONDS
-from headwater.lake._tables.table import Table
+from headwater.lake._tables.table import EPOCH, Table
+
+# A larger difference between the clocks is reported.
+DIFFERENCE_SECONDS_MAX = 3600
 
 
 class Maintenance:
@@ -20,15 +26,12 @@ class Maintenance:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
-        self._expiry = Expiry()
+        # The oldest day that the table keeps; None if it keeps all.
+        self.first_day: date | None = None
         # Pruning lists all files, so it only happens once per run and day.
         self._pruned_for: date | None = None
         self._has_merged = False
-
-    @property
-    def first_day(self) -> date | None:
-        """The oldest day that the table keeps; None if it keeps all."""
-        return self._expiry.first_day
+        self._has_warned_of_clock = False
 
     def update_first_day(self, table: Table, state: State, plans: Plans) -> None:
         """Checks that `retention` applies to the table, and computes `first_day` from the time of the cluster."""
@@ -39,8 +42,19 @@ class Maintenance:
         if table.state or not state.partitioning.levels:
             check_has_periods(table, state)
         with waiting("the cluster to tell its time", after=SLOW_SECONDS):
-            time_of_source = plans.plan(state.reading).time_of_source()
-        self._expiry.update(retention, time_of_source)
+            earliest_ms, latest_ms = plans.plan(state.reading).time_of_source() or (0, sys.maxsize)
+        # This machine's clock alone deletes nothing, because it may be wrong.
+        now = time()
+        if now > latest_ms / 1000 + DIFFERENCE_SECONDS_MAX and not self._has_warned_of_clock:
+            self._has_warned_of_clock = True
+            warn(
+                "the clock of this machine is ahead of the cluster's, so the retention uses the earlier time",
+                hint="synchronize both with NTP",
+            )
+        limit = min(now, earliest_ms / 1000) - retention
+        has_expired_days = earliest_ms > 0 and limit > (date.min + GRACE - EPOCH).total_seconds()
+        # Adding to a date rounds down to whole days.
+        self.first_day = EPOCH + timedelta(seconds=limit) if has_expired_days else None
 
     def run(self, table: Table, state: State, *, is_following: bool) -> None:
         day = self.first_day or date.today()

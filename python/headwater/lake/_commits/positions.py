@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
 from headwater._clients.types import Offsets
 from headwater.lake._messages import log
+from headwater.lake._progress import total_lag
 from headwater.lake._records.feed import Feed
 from headwater.lake._records.plans import Plans, at_time, ends_of, start_offsets_of
 from headwater.lake._records.recognition import recognize
@@ -30,6 +32,9 @@ class RunBounds(NamedTuple):
     ends: dict[int, int]
     # Warnings about records that cannot be read yet, such as those of open transactions.
     shortfalls: Sequence[str]
+
+    def wanted(self, partition: int) -> range:
+        return range(self.ends.get(partition, sys.maxsize))
 
 
 def resolve_bounds(feed: Feed, stored: State | None, partitioning: Partitioning) -> RunBounds:
@@ -81,7 +86,30 @@ def end_offsets(plans: Plans, state: State) -> Offsets:
     return replace(state.position, offsets=offsets).checkpoint
 
 
-def ends_at_same_time(plans: Plans, state: State, goal: dict[int, int], records_max: int) -> dict[int, int]:
+def commit_ends(plans: Plans, state: State, goal: dict[int, int], records_max: int) -> dict[int, int]:
+    """Returns the offsets up to which the next commit reads."""
+    lags = [goal[partition] - offset for partition, offset in state.offsets.items() if goal[partition] > offset]
+    # A current state forgets deleted keys, so a deletion must not overtake an older row in another partition.
+    if state.is_current_state and len(lags) > 1 and sum(lags) > records_max:
+        goal = _ends_at_same_time(plans, state, goal, records_max)
+    return advance_evenly(state.offsets, goal, records_max)
+
+
+def advance_evenly(offsets: dict[int, int], goal: dict[int, int], records_max: int) -> dict[int, int]:
+    """Advances all partitions by the same share of their way to `goal`, so that a commit covers few days."""
+    lag_left = total_lag(offsets, goal)
+    records_left = min(records_max, lag_left)
+    ends = {}
+    for partition, offset in offsets.items():
+        lag = max(goal[partition] - offset, 0)
+        share = lag * records_left // lag_left if lag else 0
+        ends[partition] = offset + share
+        lag_left -= lag
+        records_left -= share
+    return ends
+
+
+def _ends_at_same_time(plans: Plans, state: State, goal: dict[int, int], records_max: int) -> dict[int, int]:
     """Returns offsets up to `goal` that cut all partitions at the same timestamp.
 
     They are at most `records_max` ahead of the table, unless more records than that have the first timestamp.

@@ -8,43 +8,16 @@ next run finds the remaining work by comparing the table with its folders.
 from __future__ import annotations
 
 import re
-import sys
 from datetime import date, timedelta
-from time import time
 
-from headwater.lake._messages import log, warn
+from headwater.lake._messages import log
 from headwater.lake._state.state import State
 from headwater.lake._tables.commit import commit_nothing
 from headwater.lake._tables.stored_rows import describe_files, report_missing
-from headwater.lake._tables.table import EPOCH, Table, change_newest
+from headwater.lake._tables.table import Table, change_newest
 
 # Iceberg and Delta keep the files of an expired period for this long, so that running queries can finish.
 GRACE = timedelta(days=1)
-# A larger difference between the clocks is reported.
-DIFFERENCE_SECONDS_MAX = 3600
-
-
-class Expiry:
-    """Decides which days have expired. This machine's clock alone deletes nothing, because it may be wrong."""
-
-    # The oldest day that a table keeps; None if it keeps all.
-    first_day: date | None = None
-    _has_warned = False
-
-    def update(self, retention: float, time_of_source: tuple[int, int] | None) -> None:
-        """Keeps the days that ended less than `retention` seconds ago, by the clock or by the source's time in ms."""
-        now = time()
-        earliest_ms, latest_ms = time_of_source or (0, sys.maxsize)
-        if now > latest_ms / 1000 + DIFFERENCE_SECONDS_MAX and not self._has_warned:
-            self._has_warned = True
-            warn(
-                "the clock of this machine is ahead of the cluster's, so the retention uses the earlier time",
-                hint="synchronize both with NTP",
-            )
-        limit = min(now, earliest_ms / 1000) - retention
-        has_expired_days = earliest_ms > 0 and limit > (date.min + GRACE - EPOCH).total_seconds()
-        # Adding to a date rounds down to whole days.
-        self.first_day = EPOCH + timedelta(seconds=limit) if has_expired_days else None
 
 
 def prune(table: Table, first_day: date | None = None, *, accepted_gap: str | None = None) -> None:

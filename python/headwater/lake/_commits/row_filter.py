@@ -21,7 +21,7 @@ _RECORD_BYTES = 500
 
 
 class RowFilter:
-    """Filters the rows of one commit. `dead_letters` has the offsets of the records that it has left out so far."""
+    """Reads the rows of one commit. `dead_letters` has the offsets of the records that it has left out so far."""
 
     def __init__(self, records: ExportPlan, state: State, send_dead_letters: SendDeadLetters | None) -> None:
         self.dead_letters: tuple[Span, ...] = ()
@@ -31,7 +31,8 @@ class RowFilter:
         self._waiting: list[BadRecord] = []
         self._waiting_bytes = 0
 
-    def good_rows(self, batches: Iterator[TableRows]) -> Iterator[TableRows]:
+    def good_rows(self) -> Iterator[TableRows]:
+        batches = self._read()
         while True:
             with fetching(self._records), with_export_hints(self._records, self._state):
                 rows = next(batches, None)
@@ -41,6 +42,16 @@ class RowFilter:
                 return
             if good := self._with_rules(rows) if self._state.reading.rules else self._without_dead_letters(rows):
                 yield good
+
+    def _read(self) -> Iterator[TableRows]:
+        """Begins to read at the first `next`, so that its errors and waits are reported like the later ones."""
+        if self._state.is_current_state:
+            # Only the current state needs pyarrow.
+            from headwater.lake._commits.current import changes_of
+
+            yield from changes_of(self._records, self._state, has_dead_letters=self._send is not None)
+        else:
+            yield from self._records.batches(with_records=bool(self._send or self._state.reading.rules))
 
     def _with_rules(self, rows: TableRows) -> TableRows:
         # Only rules need pyarrow.

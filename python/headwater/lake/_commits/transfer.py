@@ -1,38 +1,48 @@
-"""The export of one topic to one table, as the worker of an exporter or of a pipeline sees it.
+"""The export of one topic to one table. The worker of an exporter or a pipeline begins its rounds, and retries them.
 
-The worker decides when a round begins, retries after errors, and reports the waits.
+    a round:   load the table ─► commit ─► load the table ─► … ─► maintain the table
+
+The goal of a round is the ends that the topic had at its first load, so it ends even if records keep arriving. The
+table is loaded again after every attempt, so a failed one needs no undoing, and other writers' commits are respected.
 """
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from dataclasses import replace
+from datetime import date
 
 from headwater._clients.types import Offsets
 from headwater._headwater import pinned
+from headwater._process import user_warnings
 from headwater._runtime.checkpoints import warn_of_loss
-from headwater._runtime.waits import interruptible
+from headwater._runtime.waits import interruptible, sleep
 from headwater.lake._commits import checks
-from headwater.lake._commits.commit_loop import CommitLoop, RoundOptions
-from headwater.lake._commits.commit_warnings import CommitWarnings
-from headwater.lake._commits.counter import ProgressCounter
-from headwater.lake._commits.failures import FailureRecorder
+from headwater.lake._commits.failures import recording_failures
 from headwater.lake._commits.maintenance import Maintenance
+from headwater.lake._commits.positions import RunBounds, commit_ends, end_offsets, resolve_bounds
+from headwater.lake._commits.retention import prune
+from headwater.lake._commits.retype import retype
 from headwater.lake._commits.row_filter import SendDeadLetters
 from headwater.lake._commits.writer import Writer
+from headwater.lake._errors import ConflictError, MissingFileError, TooManyChangesError
 from headwater.lake._formats.detection import open_table
 from headwater.lake._messages import log
-from headwater.lake._options import Settings, WriteOptions
-from headwater.lake._progress import Progress
+from headwater.lake._options import Settings
+from headwater.lake._progress import Progress, total_lag
 from headwater.lake._records.bad_records import Destination
-from headwater.lake._records.feed import Feed
+from headwater.lake._records.feed import Feed, Resumed
 from headwater.lake._records.plans import Plans, ends_of, start_offsets_of
 from headwater.lake._rules.options import rules_of_topic
 from headwater.lake._state.reading import Reading, Rows
 from headwater.lake._state.run_options import with_changes
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import storage_errors
-from headwater.lake._tables.table import Table
+from headwater.lake._tables.table import CONFLICTS_MAX, Table
+
+COMMIT_RECORDS = 2_000_000
+_OVERWRITE_HINT = "to delete the old rows instead, export this topic with `overwrite=True`"
 
 
 class Transfer:
@@ -54,38 +64,36 @@ class Transfer:
     ) -> None:
         self.topic = topic
         self.settings = settings
+        # The options that still apply, also to the exporter's next run. A table is only overwritten or retyped once.
+        self.options = settings.write
         # The group with which the table holds the retention of its topic, once the worker has chosen one.
         self.retention_group: str | None = None
         bad_records = Destination.DEAD_LETTERS if send_dead_letters else Destination.TABLE
         self._feed = Feed(_plans_for(topic, settings), bad_records, warn_of_loss)
-        self._counter = ProgressCounter(on_commit)
+        self._writer = Writer(settings, send_dead_letters, on_commit)
         self._maintenance = Maintenance(settings)
-        self._failures = FailureRecorder(topic)
-        writer = Writer(settings, send_dead_letters, self._counter, CommitWarnings(self._feed))
-        self._loop = CommitLoop(settings, self._feed, writer, self._maintenance, self._counter)
         self._table: Table | None = None
-        self._must_overwrite = settings.write.overwrite
+        # The user's limit for a commit, or a lower one after a commit has needed too much memory.
+        self._commit_records = settings.write.commit_records
+        # None until the first round has resolved them.
+        self._bounds: RunBounds | None = None
         # The state after the last round that has reached its goal.
         self._caught_up: State | None = None
 
-    def next_options(self) -> WriteOptions:
-        """Returns the options that still apply. A table is only overwritten or retyped once."""
-        return replace(self.settings.write, overwrite=self._must_overwrite, retype=self._loop.planner.must_retype)
-
     @property
     def progress(self) -> Progress:
-        return self._counter.progress
+        return self._writer.progress
 
     @property
     def records_max(self) -> int:
         """The most records in one commit."""
-        return self._loop.planner.records_max
+        return int(self._commit_records or COMMIT_RECORDS)
 
     @property
     def stored_offsets(self) -> Offsets:
         """The offsets below which the table needs no record. Empty if they are unknown."""
         # During an overwrite, the progress is that of a table which a crash would discard.
-        return Offsets() if self._must_overwrite else self.progress.end_offsets
+        return Offsets() if self.options.overwrite else self.progress.end_offsets
 
     def open(self) -> Table:
         """Returns the table, which may not exist yet."""
@@ -122,28 +130,114 @@ class Transfer:
     def catch_up(self, *, is_following: bool) -> None:
         """Commits the records that exist now, and then maintains the table."""
         table = self.open()
-        options = RoundOptions(table.name, self.retention_group, is_following)
         is_unattended = is_following or self.settings.is_one_of_many
-        with self._failures.recording(table, is_unattended=is_unattended), interruptible(), storage_errors():
-            if self._must_overwrite and table.state:
-                state = self._overwrite(table, options)
+        with recording_failures(table, self.topic, is_unattended=is_unattended), interruptible(), storage_errors():
+            if self.options.overwrite and table.state:
+                state = self._overwrite(table, is_following)
             else:
-                self._must_overwrite = False
-                state = self._loop.run(table, options)
+                self.options = replace(self.options, overwrite=False)
+                state = self._commit_until_goal(table, is_following)
                 if self._caught_up is None:
                     _report_unstored(table.state, state, self.progress.end_offsets)
             self._caught_up = state
             self._maintenance.run(table, state, is_following=is_following)
 
-    def _overwrite(self, table: Table, options: RoundOptions) -> State:
+    def _overwrite(self, table: Table, is_following: bool) -> State:
         checks.check_keeps_rules(table, self._feed.plans.given)
         if self.settings.read.start is None:
             checks.check_has_records(self._feed, table)
         with table.overwriting() as new:
-            state = self._loop.run(new, options)
-        self._must_overwrite = False
+            state = self._commit_until_goal(new, is_following)
+        self.options = replace(self.options, overwrite=False)
         table.refresh()
         return state
+
+    def _commit_until_goal(self, table: Table, is_following: bool) -> State:
+        """Returns the last state of the table."""
+        self._bounds = bounds = self._bounds or self._begin_run(table, is_following)
+        if bounds.initial.is_current_state:
+            checks.check_current_state(table, bounds.initial, self.settings)
+        state, goal = self._load(table, bounds, checks_compaction=True)
+        self._maintenance.update_first_day(table, state, self._feed.plans)
+        # The attempts that have failed since the table last advanced.
+        conflicts = 0
+        while self.options.retype or total_lag(state.offsets, goal) or _needs_commit(table, state):
+            # This ends the round if the export was stopped.
+            sleep(0)
+            accepted_gap = table.gap
+            try:
+                self._commit(table, state, goal, is_following)
+            except TooManyChangesError as error:
+                # The next records may be larger, so leave a margin.
+                self._commit_records = max(min(error.records, self.records_max) * 3 // 4, 1)
+            except (ConflictError, MissingFileError) as error:
+                if isinstance(error, MissingFileError):
+                    prune(table, self._maintenance.first_day, accepted_gap=accepted_gap)
+                else:
+                    log.warning("another writer has changed `%s`; continuing from its offsets", table.name)
+                conflicts += 1
+                if conflicts >= CONFLICTS_MAX:
+                    raise
+            offsets = state.offsets
+            state, ends = self._load(table, bounds, checks_compaction=False)
+            # The topic may have been truncated since. A new partition waits for the next round.
+            goal = {partition: min(end, goal.get(partition, 0)) for partition, end in ends.items()}
+            if state.offsets != offsets:
+                conflicts = 0
+        return state
+
+    def _begin_run(self, table: Table, is_following: bool) -> RunBounds:
+        if table.can_overwrite and not is_following:
+            self._feed = replace(self._feed, restart_hint=_OVERWRITE_HINT)
+        bounds = resolve_bounds(self._feed, table.state, self.settings.partitioning)
+        # An export that follows gets the records of open transactions later.
+        for shortfall in () if is_following else bounds.shortfalls:
+            user_warnings.warn(shortfall)
+        return bounds
+
+    def _load(self, table: Table, bounds: RunBounds, *, checks_compaction: bool) -> Resumed:
+        """Loads the newest version of the table, finds the ends of its topic, and shows both in the progress."""
+        table.refresh()
+        table.recover()
+        state = table.state or bounds.initial
+        checks.check_same_rows(state, bounds.initial, self.settings.partitioning)
+        state, ends = self._feed.resume(state, table.gap, bounds.wanted, checks_compaction=checks_compaction)
+        self._writer.note_position(end_offsets(self._feed.plans, state), total_lag(state.offsets, ends))
+        if table.state is None or state.is_provisional:
+            # Without records, the table has no types to change.
+            self.options = replace(self.options, retype=False)
+        return Resumed(replace(state, group=self.retention_group or state.group), ends)
+
+    def _commit(self, table: Table, state: State, goal: dict[int, int], is_following: bool) -> None:
+        """Commits the new types if the run asks for them, and otherwise the next records."""
+        if self.options.retype:
+            retype(table, self._feed.plans, state, goal, self.settings.encoding)
+            self.options = replace(self.options, retype=False)
+            return
+        # A single commit makes a first local export complete or absent, and infers its types from all records.
+        takes_all = table.state is None and table.scratch and not (is_following or self._commit_records)
+        ends = commit_ends(self._feed.plans, state, goal, sys.maxsize if takes_all else self.records_max)
+        self._writer.commit(
+            self._feed,
+            table,
+            state,
+            ends,
+            is_last=not (is_following or total_lag(ends, goal)),
+            first_day=self._maintenance.first_day or date.min,
+            location=self.open().name,
+        )
+
+
+def _needs_commit(table: Table, state: State) -> bool:
+    """Returns whether a table needs a commit even if it gets no records."""
+    if table.state:
+        stored = table.state
+        has_changed = (stored.position, stored.group) != (state.position, state.group)
+        return bool(table.gap) or has_changed or stored.reading.rules != state.reading.rules
+    # If the options name inferred fields, the table can only be created when a record has them.
+    partitions_by_field = any(source != state.record.timestamp for source in state.partitioning.sources)
+    names_fields = state.reading.columns.chosen is not None or partitions_by_field
+    return not (state.reading.rules or (names_fields and state.reading.infers_fields))
 
 
 def _plans_for(topic: str, settings: Settings) -> Plans:

@@ -15,7 +15,7 @@ def choose_retention_group(transfer: Transfer, default: str) -> str:
     transfer.close()
     table = transfer.open()
     stored = table.state
-    write = transfer.next_options()
+    write = transfer.options
     if stored and not (write.overwrite and table.can_overwrite):
         _check_can_hold(stored, transfer.topic)
     earlier = stored.group if stored and stored.topic == transfer.topic else None

@@ -109,7 +109,7 @@ class OneTopic(TopicExports):
         return replace(done, state=done.state if state in ("starting", "running") else state, error=None)
 
     def next_settings(self) -> Settings:
-        return replace(self._given, write=self._topic.transfer.next_options())
+        return replace(self._given, write=self._topic.transfer.options)
 
 
 class ManyTopics(TopicExports):
