@@ -20,7 +20,7 @@ from headwater._process.platforms import open_files
 from headwater.errors import BrokerError, DataLossError, MisuseError
 from headwater.lake._commits.transfer import Transfer
 from headwater.lake._formats.locations import table_of_topic
-from headwater.lake._workers.queue import IDLE_TABLES_MAX, ROUNDS_MAX
+from headwater.lake._workers.worker import IDLE_TABLES_MAX, ROUNDS_MAX
 from pyiceberg.catalog.sql import SqlCatalog
 from support.server import QUICK_GROUPS, open_files_limit
 from support.waiting import until

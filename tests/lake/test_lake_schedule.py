@@ -6,7 +6,6 @@ from unittest.mock import Mock, patch
 
 from headwater import lake
 from headwater._clients.types import Offsets
-from headwater.lake._workers.round import CaughtUp
 from headwater.lake._workers.topic import TopicExport
 
 
@@ -14,9 +13,9 @@ def test_a_recreated_topic_with_the_same_ends_is_due() -> None:
     transfer = Mock(progress=lake.Progress(lag=0), records_max=100, settings=Mock(retention_seconds=None))
     topic = TopicExport(transfer, retries=None, default_group=None)
     topic.note(Offsets({0: 4}, "first"))
-    with patch("headwater.lake._workers.topic.Round", return_value=Mock(outcome=CaughtUp())):
+    with patch("headwater.lake._workers.topic.Round"):
         topic.begin_round(is_following=True, on_end=Mock())
-    assert topic.try_end_round()
+    topic.end_round(Mock(error=None, has_caught_up=True))
     topic.note(Offsets({0: 4}, "first"))
     assert topic.due_at(0, commit_seconds=1) is None
     topic.note(Offsets({0: 4}, "second"))

@@ -12,14 +12,12 @@ from headwater._headwater import Migration, Retyping, TableColumns, TableRows
 from headwater._runtime.waits import waiting
 from headwater.errors import MisuseError
 from headwater.lake._messages import listed, log
-from headwater.lake._records.bad_record_reports import warn_about_bad_rows
+from headwater.lake._records.bad_records import warn_about_bad_rows
 from headwater.lake._records.column_warnings import warn_about_mixed_meanings, warn_about_new_columns
-from headwater.lake._records.columns import ERROR_COLUMNS
 from headwater.lake._records.encoded_types import check_encoded_types
-from headwater.lake._records.evolution import adopt_fields, hidden_columns
-from headwater.lake._records.inference import RecordTypes, next_records, types_of, with_ordering_columns
+from headwater.lake._records.evolution import adopt_fields, changed_types, hidden_columns
+from headwater.lake._records.inference import ERROR_COLUMNS, RecordTypes, next_records, types_of, with_ordering_columns
 from headwater.lake._records.plans import Plans
-from headwater.lake._records.type_changes import becoming_text, changed_types
 from headwater.lake._rules.schema import columns_after_rules
 from headwater.lake._state.coverage import Flaw
 from headwater.lake._state.rules import covers
@@ -31,6 +29,9 @@ from headwater.lake._tables.files import DataFile
 from headwater.lake._tables.folders import check_levels
 from headwater.lake._tables.stored_rows import Readers, count_bad, count_bad_rows
 from headwater.lake._tables.table import Table
+
+_TEXT_OR_JSON = ("string", "variant")
+_NEITHER_NUMBER_NOR_TIME = (*_TEXT_OR_JSON, "boolean", "binary", "struct", "array", "map")
 
 
 def retype(table: Table, plans: Plans, state: State, ends: dict[int, int], encoding: Encoding) -> None:
@@ -117,14 +118,37 @@ def _plan(table: Table, plans: Plans, state: State, ends: dict[int, int], bad_fi
     protected = _protected_columns(state)
     found, retyping = infer(protected=protected)
     # Numbers and times only become text if the user chooses that type. Protect those that would, until none is left.
-    while turning_to_text := [name for name in becoming_text(state.fields, retyping.columns) if name not in protected]:
-        protected += turning_to_text
+    while as_text := _becoming_text(state.fields, retyping.columns) - {*protected}:
+        protected += sorted(as_text)
         found, retyping = infer(protected=protected)
     after = adopt_fields(state, table.schema, found, _stored_fields(state, retyping.columns))
     warn_about_mixed_meanings(state, after, found)
     changed = {path[0] for path, _, _ in changed_types(state.fields, after.fields)}
     fixed = tuple(name for name in state.schema.fixed_columns if name not in changed)
     return _Converter(state, replace(after, schema=replace(after.schema, fixed_columns=fixed)), retyping)
+
+
+def _becoming_text(old: TableColumns, new: TableColumns) -> set[str]:
+    """Returns the fields whose numbers or times become text or JSON. A list or a map stands for the fields in it."""
+    before = old.types()
+    after = new.types()
+
+    def new_type(path: tuple[str, ...]) -> str | None:
+        """Follows an old path through the new types, in which a struct may have become text or a map."""
+        found: tuple[str, ...] = ()
+        for at, name in enumerate(path):
+            if after.get(found) in _TEXT_OR_JSON:
+                break
+            is_key = after.get(found) == "map" and before[path[:at]] == "struct"
+            found += ("entries", "value") if is_key else (name,)
+        return after.get(found)
+
+    def outermost(path: tuple[str, ...]) -> str:
+        """Cuts a path at its first list or map."""
+        return next(".".join(path[:end]) for end in range(1, len(path) + 1) if before[path[:end]] != "struct")
+
+    numbers_and_times = [path for path, type in before.items() if type not in _NEITHER_NUMBER_NOR_TIME]
+    return {outermost(path) for path in numbers_and_times if new_type(path) in _TEXT_OR_JSON}
 
 
 def _protected_columns(state: State) -> list[str]:

@@ -7,7 +7,7 @@ from itertools import starmap
 
 from headwater._headwater import ExportPlan, TableRows
 from headwater._runtime.dead_letters import BadRecord
-from headwater.lake._records.bad_record_reports import with_export_hints
+from headwater.lake._records.bad_records import with_export_hints
 from headwater.lake._records.plans import fetching
 from headwater.lake._state.dead_letters import Span, covering
 from headwater.lake._state.state import State

@@ -19,7 +19,7 @@ from headwater.lake._commits.row_filter import RowFilter, SendDeadLetters
 from headwater.lake._messages import listed, log, warn
 from headwater.lake._options import Settings
 from headwater.lake._progress import Progress, total_lag
-from headwater.lake._records.bad_record_reports import check_fits, warn_about_misfits
+from headwater.lake._records.bad_records import check_fits, warn_about_misfits
 from headwater.lake._records.column_warnings import warn_about_hidden_columns, warn_about_new_columns
 from headwater.lake._records.feed import Feed
 from headwater.lake._records.recognition import warn_if_decodable

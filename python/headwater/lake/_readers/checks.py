@@ -12,7 +12,7 @@ from headwater.lake._readers.gaps import Cause, selected_gaps
 from headwater.lake._readers.request import Request
 from headwater.lake._readers.selection import EARLIEST
 from headwater.lake._readers.snapshot import Snapshot
-from headwater.lake._records.bad_record_reports import warn_about_bad_rows
+from headwater.lake._records.bad_records import warn_about_bad_rows
 from headwater.lake._state.coverage import Flaw
 from headwater.lake._state.reading import Envelope
 from headwater.lake._tables.stored_rows import report_missing

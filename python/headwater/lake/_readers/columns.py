@@ -12,7 +12,7 @@ from headwater._headwater import TableColumns
 from headwater._sources.names import ACTION, IS_TOMBSTONE, OPTIONAL_COLUMNS, TOMBSTONE
 from headwater._sources.projection import Projection, selected
 from headwater.lake._readers.snapshot import Snapshot, needed_fields
-from headwater.lake._records.columns import ERROR_COLUMNS
+from headwater.lake._records.inference import ERROR_COLUMNS
 
 
 class ScanColumns:

@@ -1,20 +1,11 @@
 """Turns the records of a topic into the rows of a table. It writes nothing, so exports and queries share it.
 
-`feed.py` is the entry. `Feed.resume` finds where a table continues, with `losses.py` and `recognition.py`. Then
-`Feed.read_next` takes the schema of the next commit through four steps:
+Start with `feed.py`. `Feed.resume` finds where a table continues, and `Feed.read_next` returns the next records with
+the schema that they need. For that, `inference.py` finds their types, and `evolution.py` decides the next schema.
 
-    1. columns       which columns to read
-    2. inference     the types that the new records have
-    3. evolution     the next schema, or an error; this step is pure
-    4. type_limits   whether the stored files rule out one of these types; if so, 2 and 3 run once more
-
-The other modules serve these steps:
-
-    plans                           creates all requests to the engine
-    bad_records                     decides what happens to a bad record
-    encoded_types                   stops a table whose encoded values would be mixed with typed ones
-    type_changes                    compares two schemas
-    bad_record_reports, hints,
-    column_warnings                 errors and warnings for the user
-    engine_text, inferred_types     read the engine's messages and its JSON
+    plans             creates all requests to the engine
+    recognition       finds the formats of a new table
+    bad_records       decides what happens to a bad record, and reports it with `hints` and `engine_text`
+    column_warnings   tells the user what new columns mean
+    encoded_types     stops a table whose encoded values would be mixed with typed ones
 """

@@ -21,12 +21,11 @@ def warn_about_mixed_meanings(before: State, after: State, found: RecordTypes) -
             arguments={"columns": None},
         )
     columns = types_by_name(after.fields)
+    formats = after.reading.formats
     for name, old in before.schema.time_types.items():
         is_in_key = name.partition(".")[0] == after.record.key
         # Only a chosen type can change what a time means. Without one, the records themselves say it.
-        has_chosen_types = (
-            after.reading.formats.key_schema if is_in_key else after.reading.formats.value_schema
-        ) is not None
+        has_chosen_types = (formats.key_schema if is_in_key else formats.value_schema) is not None
         # A type without a unit or a zone is that of its column. If the column changes, its values are converted.
         is_converted = "[" not in old and columns.get(name) != old
         if after.schema.time_types.get(name) != old and has_chosen_types and not is_converted:
@@ -48,13 +47,11 @@ def warn_about_new_columns(stored: State | None, before: State, after: State) ->
 def _warn_about_added_columns(stored: State, after: State) -> None:
     """Reports the new columns of a table whose options have left out fields so far."""
     old = stored.reading
+    new = after.reading
     has_all_fields = old.columns.chosen is None and (
         stored.schema.is_from_records or is_partial(str(old.formats.value_schema or "..."))
     )
-    has_same_options = (
-        old.columns.chosen == after.reading.columns.chosen
-        and old.formats.value_schema == after.reading.formats.value_schema
-    )
+    has_same_options = old.columns.chosen == new.columns.chosen and old.formats.value_schema == new.formats.value_schema
     if has_all_fields or has_same_options:
         return
     # No warning for these: null is the right error of an earlier row, and the rewrite fills in its `__type`.

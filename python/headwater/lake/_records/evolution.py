@@ -1,4 +1,4 @@
-"""Step 3 of a commit's schema: from the stored state and the types of the new records to the next state, or an error.
+"""Decides a commit's schema: from the stored state and the types of the new records to the next state, or an error.
 
 These functions are pure: they read neither the topic nor a file. The engine only widens a stored column to a type that
 keeps its values; see `types/widening.rs` in `headwater-arrow`.
@@ -11,9 +11,7 @@ from dataclasses import replace
 from headwater._headwater import Inference, Migration, TableColumns
 from headwater._sources.names import ACTION, TOMBSTONE
 from headwater.errors import MisuseError
-from headwater.lake._records.columns import ERROR_COLUMNS
-from headwater.lake._records.inference import RecordTypes
-from headwater.lake._records.type_changes import changed_types
+from headwater.lake._records.inference import ERROR_COLUMNS, RecordTypes
 from headwater.lake._rules.schema import columns_after_rules, inference_after_rules, without_dropped_fields
 from headwater.lake._state.state import State, types_by_name
 from headwater.lake._tables.table import TableSchema
@@ -85,6 +83,12 @@ def _inference_after(state: State, found: RecordTypes) -> Inference | None:
         return None
     inference = inference_after_rules(inference.without_counts(), state, found.columns)
     return inference.only_of(state.reading.columns.chosen or ()) if state.reading.selects_fields else inference
+
+
+def changed_types(old: TableColumns, new: TableColumns) -> list[tuple[tuple[str, ...], str, str]]:
+    """Returns the path, the old type and the new type of each field whose type differs."""
+    after = new.types()
+    return [(path, type, after[path]) for path, type in old.types().items() if after.get(path, type) != type]
 
 
 def _check_chosen_json(state: State, table: TableSchema, fields: TableColumns) -> None:

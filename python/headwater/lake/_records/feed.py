@@ -9,22 +9,21 @@ from typing import NamedTuple
 from headwater._headwater import ExportPlan, Loss
 from headwater._runtime.checkpoints import accept, warn_of_loss
 from headwater._runtime.waits import waiting
+from headwater._sources.pushdown import overlap
 from headwater.errors import MisuseError, OffsetError
-from headwater.lake._records.bad_record_reports import with_filter_hints
-from headwater.lake._records.bad_records import Destination, effective_bad_rows
+from headwater.lake._records.bad_records import Destination, effective_bad_rows, with_filter_hints
 from headwater.lake._records.column_warnings import warn_about_mixed_meanings
-from headwater.lake._records.columns import ERROR_COLUMNS
 from headwater.lake._records.encoded_types import check_encoded_types
-from headwater.lake._records.evolution import evolve_schema
-from headwater.lake._records.inference import RecordTypes, next_records, types_of, with_ordering_columns
-from headwater.lake._records.losses import on_data_loss, skip_losses
+from headwater.lake._records.evolution import changed_types, evolve_schema
+from headwater.lake._records.inference import ERROR_COLUMNS, RecordTypes, next_records, types_of, with_ordering_columns
 from headwater.lake._records.plans import Needs, Plans, ends_of, fetching, start_offsets_of
 from headwater.lake._records.recognition import with_known_formats
-from headwater.lake._records.type_limits import with_new_limits
+from headwater.lake._state.coverage import Flaw
 from headwater.lake._state.reading import Reading
 from headwater.lake._state.run_options import check_unchanged, continued_reading
 from headwater.lake._state.state import Position, Schema, State
 from headwater.lake._stores.store import SLOW_SECONDS
+from headwater.lake._tables.stored_rows import inexact_fields
 from headwater.lake._tables.table import Table
 
 _NEW_TABLE_HINT = "an export to a new table starts again"
@@ -74,7 +73,7 @@ class Feed:
         if checks_compaction and not state.is_new:
             needs = "state" if state.is_current_state else "history"
         plan = self.plans.plan(state.reading, state.position.checkpoint, needs=needs)
-        state, losses = skip_losses(state, plan, table_gap, wanted)
+        state, losses = _skip_losses(state, plan, table_gap, wanted)
         self.accept(losses, state)
 
         ends = {partition: min(end, wanted(partition).stop) for partition, end in ends_of(plan).items()}
@@ -86,7 +85,8 @@ class Feed:
         """Returns the records from the offsets of `state` up to `ends`, with the columns that they need."""
         records, found, position = self._infer_next_records(state, ends)
         after = evolve_schema(state, table.schema, found)
-        if limited := with_new_limits(table, state, after, found):
+        # Limits are rare, and only known once the types are. The table stores them, so later commits infer only once.
+        if limited := _with_new_limits(table, state, after, found):
             records, found, position = self._infer_next_records(limited, ends)
             after = evolve_schema(limited, table.schema, found)
         warn_about_mixed_meanings(state, after, found)
@@ -112,7 +112,7 @@ class Feed:
     def pin_next_records(self, state: State, ends: dict[int, int]) -> ExportPlan:
         """Returns the records from the offsets of `state` up to `ends`, and reports those deleted since `resume`."""
         bad_rows = effective_bad_rows(self.bad_records, state.reading, self.plans.given)
-        records = next_records(self.plans, state, ends, bad_rows, on_data_loss(self.plans, state))
+        records = next_records(self.plans, state, ends, bad_rows, self._on_data_loss(state))
         # The columns of a provisional table are only guesses, so they must not limit the types of the first records.
         stored = Schema() if state.is_provisional else state.schema
         records = records.for_table(stored.inference, stored.fields, state.fields.names, state.fixed_fields)
@@ -124,9 +124,52 @@ class Feed:
     def accept(self, losses: Sequence[Loss], state: State | None = None) -> None:
         """Warns of the losses that `on_data_loss` accepts for a table with this state, or raises a `DataLossError`."""
         restart = self.restart_hint if state else None
-        accept(
-            losses, on_data_loss(self.plans, state), self.warn_of_loss, restart=restart, arguments={"overwrite": None}
-        )
+        accept(losses, self._on_data_loss(state), self.warn_of_loss, restart=restart, arguments={"overwrite": None})
+
+    def _on_data_loss(self, state: State | None) -> str:
+        """Like a scan, a new table without a start takes the records that still exist."""
+        given = self.plans.options.on_data_loss
+        return "deleted" if given == "fail" and state and state.is_new and self.plans.starts_at_earliest else given
+
+
+def _skip_losses(
+    state: State, plan: ExportPlan, table_gap: str | None, wanted: Callable[[int], range]
+) -> tuple[State, list[Loss]]:
+    """Returns the state that continues after the losses and records them, and the losses to report."""
+    offsets = start_offsets_of(plan)
+    losses = [Loss("truncated", table_gap)] if table_gap else []
+    for loss in plan.losses:
+        match loss.deleted:
+            case (partition, first, end) if not overlap(range(first, end), wanted(partition)):
+                # Stay before the deleted records, so that a later run that wants them reports the loss.
+                offsets[partition] = first
+            case _:
+                losses.append(loss)
+    if any(loss.kind in ("recreated", "truncated") for loss in plan.losses):
+        state = state.after_rollback()
+    if state.is_new:
+        state = replace(state, coverage=state.coverage.beginning_at(offsets))
+    elif any(loss.kind != "compacted" for loss in losses):
+        state = state.with_flaw(Flaw.SKIPPED_RECORDS)
+    return replace(state, position=Position.of(offsets)), losses
+
+
+def _with_new_limits(table: Table, before: State, after: State, found: RecordTypes) -> State | None:
+    """Returns `before` with limits for the types in `after` that the table cannot take; None if it takes all."""
+    # A wider type may round stored numbers, such as a large integer in a `double`. Only the files can tell.
+    changes = changed_types(before.fields, after.fields) if found.inference else []
+    wider = {path[0] for path, type, _ in changes if type.startswith(("long", "double", "decimal"))}
+    inexact = inexact_fields(table, before, after, sorted(wider))
+    # Another program may have added a column for a new JSON field. Its type then applies.
+    declared = {}
+    if not after.schema.is_from_records and after.reading.formats.value_schema is None:
+        new = {*found.value_fields} - {*before.schema.declared_types}
+        declared = {name: type for name, type in table.schema.declared_types(after).items() if name in new}
+    if not (inexact or declared):
+        return None
+    schema = before.schema
+    fixed = (*schema.fixed_columns, *inexact)
+    return replace(before, schema=replace(schema, fixed_columns=fixed, declared_types=schema.declared_types | declared))
 
 
 def _position_after(records: ExportPlan, state: State) -> Position:

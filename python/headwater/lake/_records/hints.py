@@ -57,16 +57,13 @@ def _type_hint(problem: str, misfits: Sequence[str], state: State) -> str:
     """Suggests a type for the record that `problem` describes. `misfits` also has the fields of the later records."""
     of_values = [name for name in misfits if not name.startswith(state.record.key)]
     names_value = any(f"`{name}`" in problem for name in of_values)
+    can_suggest = of_values and state.reading.formats.value_schema is None
     schema = "the new type in `value_schema`"
     if is_about_key(problem) or (len(of_values) < len(misfits) and not names_value):
         if state.is_current_state:
             return KEY_TYPE_HINT
         schema = "the new type in `key_schema`"
-    elif (
-        of_values
-        and state.reading.formats.value_schema is None
-        and (fields := _as_text(of_values, state.fields.types()))
-    ):
+    elif can_suggest and (fields := _as_text(of_values, state.fields.types())):
         schema = f'`value_schema="{fields}"`'
     return f"one export with `retype=True` and {schema} changes the type of the column"
 

@@ -1,4 +1,4 @@
-"""Step 2 of a commit's schema: plans the next records of a table, and lets the engine infer their types."""
+"""Plans the next records of a table with the columns that it needs, and lets the engine infer their types."""
 
 from __future__ import annotations
 
@@ -7,12 +7,13 @@ from dataclasses import dataclass, replace
 
 from headwater._clients.types import Offsets
 from headwater._headwater import ExportPlan, Inference, TableColumns
-from headwater._sources.names import ALL_FIELDS, SOURCE_TIME
+from headwater._sources.names import ACTION, ALL_FIELDS, DECODED, KEY_ERRORS, SOURCE_TIME, VALUE_ERRORS
 from headwater.lake._messages import quoted
-from headwater.lake._records.columns import columns_to_read, omits_unused_columns
 from headwater.lake._records.plans import Plans, at_time
 from headwater.lake._state.reading import BadRows
 from headwater.lake._state.state import State
+
+ERROR_COLUMNS = VALUE_ERRORS + KEY_ERRORS
 
 
 @dataclass(frozen=True)
@@ -41,7 +42,7 @@ def next_records(
     on_data_loss: str = "warn",
 ) -> ExportPlan:
     """Returns the records from the offsets of `state` up to `ends`. By default, no bad or lost record is an error."""
-    reading = state.reading.with_columns(columns_to_read(state)).with_bad_rows(bad_rows)
+    reading = state.reading.with_columns(_columns_to_read(state)).with_bad_rows(bad_rows)
     if state.schema.declared_types and reading.formats.value_schema is None:
         fields = [f"{quoted(name)} {type}" for name, type in state.schema.declared_types.items()]
         reading = replace(reading, formats=replace(reading.formats, value_schema=", ".join([*fields, "..."])))
@@ -49,6 +50,40 @@ def next_records(
     start = (state.position.checkpoint, at_time(start_ms))
     end = (Offsets(ends, state.position.topic_id), at_time(end_ms))
     return plans.plan(reading, start, end, on_data_loss=on_data_loss)
+
+
+def _columns_to_read(state: State) -> list[str]:
+    """Returns the columns that the user has chosen, and those that the export itself needs."""
+    record = state.record
+    columns = _default_columns(state) if state.reading.columns.chosen is None else _chosen_columns(state)
+    columns += state.reading.original_columns
+    identity = [record.key, record.partition, record.offset]
+    if state.is_current_state:
+        columns += [*identity, record.timestamp, ACTION]
+    elif state.reading.has_fields and (state.reading.columns.chosen is None or {*identity} <= {*columns}):
+        # `ACTION` marks deletions, so that a query can compute the current state. That also needs the `identity`.
+        columns.append(ACTION)
+    return list(dict.fromkeys(columns))
+
+
+def _chosen_columns(state: State) -> list[str]:
+    columns = list(state.reading.columns.chosen or ())
+    if state.reading.leaves_out_fields:
+        return [name for name in columns if name not in ERROR_COLUMNS]
+    # Only the raw bytes of a bad row preserve the values that do not fit.
+    return columns + [raw for error, raw in (VALUE_ERRORS, KEY_ERRORS) if error in columns]
+
+
+def _default_columns(state: State) -> list[str]:
+    """Returns the columns without the option `columns`. A metadata column that a table has once had stays."""
+    reading = state.reading
+    if not reading.is_decoded:
+        return list(state.record)
+    on_request = () if reading.columns.include_metadata else (DECODED.topic, DECODED.timestamp_type)
+    names = [name for name in DECODED if name not in on_request or name in state.fields.names]
+    if not reading.has_fields:
+        return names
+    return [ALL_FIELDS, *(name for name in names if name != DECODED.value)]
 
 
 def with_ordering_columns(records: ExportPlan, state: State) -> ExportPlan:
@@ -64,11 +99,13 @@ def types_of(records: ExportPlan, state: State, *, advances: bool = False) -> Re
     """Infers the types of the records, which may read all of them. Only a table that `advances` can get rows."""
     inference = records.inference
     columns = TableColumns(records)
+    # By default, a table only gets the columns for keys and headers once a record has some.
+    omits_unused = state.reading.columns.chosen is None and state.reading.formats.value_format != "bytes"
     return RecordTypes(
         columns=columns,
         inference=inference,
         value_fields=records.value_schema.names if inference and records.value_schema else (),
-        unused=records.unused_columns if omits_unused_columns(state) else (),
+        unused=records.unused_columns if omits_unused else (),
         has_decoded_keys=records.formats.key_format != "bytes",
         has_rows=advances and not (inference and inference.records == 0),
         record_type=records.first_record_type() if advances and "__type" not in columns.names else None,

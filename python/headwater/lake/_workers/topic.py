@@ -1,10 +1,8 @@
 """One topic of an export: when it is due, and what follows from the outcome of its rounds.
 
-Its activity:   idle ──► `begin_round` ──► running ──► `try_end_round` ──► idle
-
-Its health:     healthy ──► a round fails ──► retrying ──► too many retries, or a lasting error ──► failed
-                   ▲                             │                                                    │
-                   └─────────────────────────────┴────────────── a round catches up ◄─────────────────┘
+healthy ──► a round fails ──► retrying ──► too many retries, or a lasting error ──► failed
+   ▲                             │                                                    │
+   └─────────────────────────────┴────────────── a round catches up ◄─────────────────┘
 """
 
 from __future__ import annotations
@@ -12,7 +10,6 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import NamedTuple, assert_never
 
 from headwater._clients.types import Offsets
 from headwater._runtime.worker import Goal, backoff_seconds, is_temporary
@@ -20,7 +17,7 @@ from headwater.errors import OffsetError
 from headwater.lake._commits.transfer import Transfer
 from headwater.lake._messages import log
 from headwater.lake._progress import Progress, total_lag
-from headwater.lake._workers.round import CaughtUp, Failed, Round, Unfinished
+from headwater.lake._workers.round import Round
 from headwater.lake._workers.selection import Found, is_missing_topic
 
 # How often a table without new records is loaded, so that its `retention` applies.
@@ -40,16 +37,8 @@ class LastFailure:
     # The number of failed attempts since the run had made this many commits.
     failures: int
     commits: int
-    # As in `Failed`.
+    # As in `Round`.
     unread: Offsets | None
-
-
-class _Running(NamedTuple):
-    """A round, with the goals and the ends that it reaches if it catches up."""
-
-    round: Round
-    goals: frozenset[Goal]
-    ends: Offsets | None
 
 
 class TopicExport:
@@ -59,6 +48,7 @@ class TopicExport:
         topic_id: its id, once a lookup has found it.
         goals: the requests to catch up that still wait for it. A round that catches up or a lasting failure ends them.
         began_at: when its last round began; None before the first.
+        round: the one that is running.
     """
 
     def __init__(self, transfer: Transfer, retries: int | None, default_group: str | None) -> None:
@@ -67,20 +57,18 @@ class TopicExport:
         self.topic_id: str | None = None
         self.goals: set[Goal] = set()
         self.began_at: float | None = None
+        self.round: Round | None = None
         # Whether it is the only topic. The worker then raises its lasting error, which therefore needs no log line.
         self._is_alone = not transfer.settings.is_one_of_many
         self._retries = retries
         self._default_group = default_group
-        self._running: _Running | None = None
+        # The goals and the ends that the running round reaches if it catches up.
+        self._round_goals: set[Goal] = set()
+        self._round_ends: Offsets | None = None
         self._failure: LastFailure | None = None
         self._found: Found = None
         # The ends that the last successful round has reached. While lookups find the same, no round is needed.
         self._exported_ends: Offsets | None = None
-
-    @property
-    def round(self) -> Round | None:
-        running = self._running
-        return running.round if running else None
 
     @property
     def has_loaded(self) -> bool:
@@ -95,11 +83,8 @@ class TopicExport:
     @property
     def unclaimed_group(self) -> str | None:
         """The default group, while the table has yet to take its hold on the retention."""
-        return (
-            self._default_group
-            if self.transfer.settings.write.hold_retention and not self.transfer.retention_group
-            else None
-        )
+        must_claim = self.transfer.options.hold_retention and not self.transfer.retention_group
+        return self._default_group if must_claim else None
 
     @property
     def _ends(self) -> Offsets | None:
@@ -124,7 +109,7 @@ class TopicExport:
 
     def due_at(self, now: float, commit_seconds: float) -> float | None:
         """Returns when the next round should begin; None if only the end of a round or a lookup can make it due."""
-        if self._running:
+        if self.round:
             return None
         if self._failure:
             return self._failure.retry_at
@@ -145,33 +130,23 @@ class TopicExport:
             # A round would wait for the same answer, and keep its thread from the other topics.
             self._fail(self._found, self._failure.unread if self._failure else None)
             return
-        round = Round(self.transfer, self.unclaimed_group, on_end)
-        round.is_following = is_following
-        self._running = _Running(round, frozenset(self.goals), self._ends)
-        round.start()
+        self._round_goals = set(self.goals)
+        self._round_ends = self._ends
+        self.round = Round(self.transfer, self.unclaimed_group, on_end)
+        self.round.is_following = is_following
+        self.round.start()
 
-    def try_end_round(self) -> bool:
-        """Takes the outcome of its round, and returns whether that is over."""
-        assert self._running is not None
-        round, goals, ends = self._running
-        outcome = round.outcome
-        if outcome is None:
-            return False
-        self._running = None
-        match outcome:
-            case CaughtUp():
-                if self._failure:
-                    log.info("%s: running again", self.name)
-                self._failure = None
-                self._exported_ends = ends
-                self.goals -= goals
-            case Failed():
-                self._fail(outcome.error, outcome.unread)
-            case Unfinished():
-                pass
-            case _:
-                assert_never(outcome)
-        return True
+    def end_round(self, round: Round) -> None:
+        """Takes the result of its round, which must be over."""
+        self.round = None
+        if round.error:
+            self._fail(round.error, round.unread)
+        elif round.has_caught_up:
+            if self._failure:
+                log.info("%s: running again", self.name)
+            self._failure = None
+            self._exported_ends = self._round_ends
+            self.goals -= self._round_goals
 
     def _fail(self, error: BaseException, unread: Offsets | None) -> None:
         last = self._failure

@@ -21,10 +21,15 @@ from headwater.lake._messages import log
 from headwater.lake._options import Settings
 from headwater.lake._progress import Progress
 from headwater.lake._stores.store import SLOW_SECONDS, storage_errors
-from headwater.lake._workers.queue import RoundQueue
+from headwater.lake._workers.round import Round
 from headwater.lake._workers.selection import Selection
+from headwater.lake._workers.topic import TopicExport
 from headwater.lake._workers.topics import ManyTopics, OneTopic, TopicExports
 
+# The most topics that are exported at the same time. Each has the memory and the open files of one commit.
+ROUNDS_MAX = 4
+# The most tables that stay open between their rounds. Each has its list of files, and may have connections.
+IDLE_TABLES_MAX = 16
 # The ends of the topics are looked up once per commit interval, within these limits.
 LOOKUP_SECONDS_MIN = 0.1
 LOOKUP_SECONDS_MAX = 5.0
@@ -43,7 +48,10 @@ class ExportWorker(Worker):
         self._commit_seconds = commit_seconds
         # Wakes the loop after a commit, the end of a round, a new goal or `stop`.
         self._changed = threading.Event()
-        self._queue = RoundQueue(self._changed.set, is_offline=settings.is_offline)
+        # A topic moves through these three, the oldest first. An idle one still has its table open.
+        self._due: deque[TopicExport] = deque()
+        self._running: dict[TopicExport, Round] = {}
+        self._idle: list[TopicExport] = []
         self.topics: TopicExports | None = None
         # The goals that the topics have been given, and have not all reached.
         self._taken_goals: list[Goal] = []
@@ -75,26 +83,33 @@ class ExportWorker(Worker):
             hint = "call `catch_up`"
             raise MisuseError("an export with `end`, or without a running broker, cannot follow", hint=hint)
         self.topics = topics = self.topics or self._open()
-        queue = self._queue
         update_at = due_at = time.monotonic()
         while not self.stopping.is_set():
             self._changed.clear()
-            queue.end_rounds()
+            self._end_rounds()
             if topics.fatal_error:
                 raise topics.fatal_error
             if not (self.is_following or self.open_goals()):
                 # `catch_up` is about to send its goal, or to stop this worker.
                 self._changed.wait(LOOKUP_SECONDS_MAX)
                 continue
-            if not queue.due or time.monotonic() >= update_at:
+            if not self._due or time.monotonic() >= update_at:
                 self._update(topics)
                 due_at = self._schedule(topics)
                 update_at = time.monotonic() + max(UPDATE_SECONDS_MIN, UPDATE_SECONDS_PER_TOPIC * len(topics.by_name))
-            queue.begin_rounds(is_following=self.is_following)
-            self._changed.wait((update_at if queue.running else due_at) - time.monotonic())
+            self._begin_rounds()
+            self._changed.wait((update_at if self._running else due_at) - time.monotonic())
 
     def close(self) -> None:
-        self._queue.close()
+        """Waits for the current commits."""
+        for round in self._running.values():
+            round.stop()
+            round.abandon()
+        for round in self._running.values():
+            round.ended.wait()
+        self._end_rounds()
+        self._due.clear()
+        self._idle.clear()
         if self.topics:
             self.topics.close()
             if self.topics.fatal_error:
@@ -138,6 +153,22 @@ class ExportWorker(Worker):
         active = [topic for topic in topics.by_name.values() if topic.goals or self.is_following]
         active.sort(key=lambda topic: topic.began_at or 0)
         times = {topic: due for topic in active if (due := topic.due_at(now, self._commit_seconds)) is not None}
-        self._queue.due = deque(topic for topic, due in times.items() if due <= now)
+        self._due = deque(topic for topic, due in times.items() if due <= now)
         needs_lookups = topics.needs_lookups(is_following=self.is_following)
         return min([self._lookup_at if needs_lookups else now + LOOKUP_SECONDS_MAX, *times.values()])
+
+    def _begin_rounds(self) -> None:
+        # Only one reader at a time can open the directory of a stopped broker.
+        while self._due and len(self._running) < (1 if self._settings.is_offline else ROUNDS_MAX):
+            topic = self._due.popleft()
+            topic.begin_round(is_following=self.is_following, on_end=self._changed.set)
+            if topic.round:
+                self._running[topic] = topic.round
+                self._idle = [other for other in self._idle if other is not topic]
+
+    def _end_rounds(self) -> None:
+        for topic in [topic for topic, round in self._running.items() if round.is_over]:
+            topic.end_round(self._running.pop(topic))
+            self._idle.append(topic)
+        while len(self._idle) > IDLE_TABLES_MAX:
+            self._idle.pop(0).transfer.close()
