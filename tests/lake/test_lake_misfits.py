@@ -6,6 +6,7 @@ import json
 import re
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import headwater
 import pyarrow.parquet as pq
@@ -14,6 +15,7 @@ from headwater import lake
 from headwater.errors import CorruptRecordError
 from headwater.lake._commits import positions
 from headwater.lake._state.reading import BadRows
+from headwater.lake._workers.dead_letters import DeadLetters
 from support.lakes import Lake
 
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
@@ -203,3 +205,19 @@ def test_the_hint_has_the_schema_for_other_names(directory: Lake, row: Any) -> N
     [schema] = re.findall(r'value_schema="(.*?)"', stop.value.hint)
     directory.export(retype=True, value_schema=schema)
     assert directory.read().select(list(row(0))).to_pylist() == [row("404"), row("timeout")]
+
+
+@pytest.mark.parametrize("large_part", ["key", "value", "headers"])
+def test_waiting_dead_letters_have_a_memory_limit(directory: Lake, large_part: str) -> None:
+    large = [("trace", "x" * 10_000)] if large_part == "headers" else "x" * 10_000
+    directory.send(2)
+    directory.export()
+    with headwater.Producer(directory.target) as producer:
+        for _ in range(9):
+            producer.produce(directory.topic, partition=0, **{"value": "not JSON", large_part: large})
+    with (
+        patch("headwater.lake._commits.row_filter._WAITING_BYTES_MAX", 25_000),
+        patch.object(DeadLetters, "send") as send,
+    ):
+        assert directory.export(dead_letters="dead", batch_size=1).commits == 1
+    assert [len(call.args[0]) for call in send.call_args_list] == [3, 3, 3]

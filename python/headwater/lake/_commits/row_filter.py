@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from itertools import starmap
+from itertools import chain, starmap
 
 from headwater._headwater import ExportPlan, TableRows
 from headwater._runtime.dead_letters import BadRecord
@@ -16,7 +16,7 @@ SendDeadLetters = Callable[[list[BadRecord]], object]
 # Dead letters wait until all rows of their commit have passed the checks. Otherwise each attempt of a stopped export
 # would repeat them. More than this many bytes are sent at once.
 _WAITING_BYTES_MAX = 32 << 20
-# About the memory of a `BadRecord` without its key and value.
+# About the memory of a `BadRecord` without its key, value and headers.
 _RECORD_BYTES = 500
 
 
@@ -68,9 +68,7 @@ class RowFilter:
             self.dead_letters = covering([*self.dead_letters, *starmap(Span.of, places)])
             records = [BadRecord(self._state.topic, *record) for record in bad]
             self._waiting += records
-            self._waiting_bytes += sum(
-                _RECORD_BYTES + len(each.key or b"") + len(each.value or b"") for each in records
-            )
+            self._waiting_bytes += sum(map(_size, records))
         return good
 
     def _send_waiting(self) -> None:
@@ -78,3 +76,8 @@ class RowFilter:
             self._send(self._waiting)
         self._waiting = []
         self._waiting_bytes = 0
+
+
+def _size(record: BadRecord) -> int:
+    parts = [record.key, record.value, *chain.from_iterable(record.headers)]
+    return _RECORD_BYTES + sum(len(part) for part in parts if part)
