@@ -145,7 +145,8 @@ def test_a_purge_of_delta_removes_statistics_and_the_conditions_of_others(new_la
     table = new_lake("delta")
     table.send([BOB])
     table.export()
-    deltalake.DeltaTable(table.to).alter.set_table_properties({"delta.dataSkippingStatsColumns": "email"})
+    # deltalake 1.6 only deletes by columns that have statistics.
+    deltalake.DeltaTable(table.to).alter.set_table_properties({"delta.dataSkippingStatsColumns": "email,n"})
     table.send([ANN, BOB, ANN, BOB])
     table.export()
     deltalake.DeltaTable(table.to).create_checkpoint()
