@@ -33,10 +33,13 @@ class Maintenance:
         self._has_merged = False
         self._has_warned_of_clock = False
 
-    def update_first_day(self, table: Table, state: State, plans: Plans) -> None:
+    def begin_round(self, table: Table, state: State, plans: Plans) -> None:
         """Checks that `retention` applies to the table, and computes `first_day` from the time of the cluster."""
         retention = self._settings.retention_seconds
         if retention is None:
+            if table.state is None:
+                # A table that this run creates has no missing files.
+                self._pruned_for = date.today()
             return
         # The units of a new table depend on the types of its first records.
         if table.state or not state.partitioning.levels:
@@ -56,7 +59,7 @@ class Maintenance:
         # Adding to a date rounds down to whole days.
         self.first_day = EPOCH + timedelta(seconds=limit) if has_expired_days else None
 
-    def run(self, table: Table, state: State, *, is_following: bool) -> None:
+    def end_round(self, table: Table, state: State, *, is_following: bool) -> None:
         day = self.first_day or date.today()
         if day != self._pruned_for:
             prune(table, self.first_day)

@@ -140,7 +140,7 @@ class Transfer:
                 if self._caught_up is None:
                     _report_unstored(table.state, state, self.progress.end_offsets)
             self._caught_up = state
-            self._maintenance.run(table, state, is_following=is_following)
+            self._maintenance.end_round(table, state, is_following=is_following)
 
     def _overwrite(self, table: Table, is_following: bool) -> State:
         checks.check_keeps_rules(table, self._feed.plans.given)
@@ -158,7 +158,7 @@ class Transfer:
         if bounds.initial.is_current_state:
             checks.check_current_state(table, bounds.initial, self.settings)
         state, goal = self._load(table, bounds, checks_compaction=True)
-        self._maintenance.update_first_day(table, state, self._feed.plans)
+        self._maintenance.begin_round(table, state, self._feed.plans)
         # The attempts that have failed since the table last advanced.
         conflicts = 0
         while self.options.retype or total_lag(state.offsets, goal) or _needs_commit(table, state):

@@ -16,7 +16,7 @@ from headwater._runtime.waits import waiting
 from headwater._runtime.worker import backoff_seconds
 from headwater.errors import StorageError
 from headwater.lake._errors import ConflictError
-from headwater.lake._stores.store import SLOW_SECONDS, StorageOptions, Store
+from headwater.lake._stores.store import FORMAT_FILE, SLOW_SECONDS, StorageOptions, Store
 
 # The least that one request to a bucket reads. It covers the footer of a large file, and the whole of a small one.
 READ_BYTES_MIN = 1 << 20
@@ -115,6 +115,15 @@ class BucketStore(Store):
             self._call(self._client.replace, path, content, tag if found == expected else self._client.unused_tag())
         except FileNotFoundError:
             raise ConflictError from None
+
+    def _check_excludes_writers(self, format: str, content: bytes) -> None:
+        for wrong in (None, b"another content"):
+            with suppress(ConflictError):
+                self.write_if(FORMAT_FILE, content, wrong)
+                raise StorageError(
+                    f"the server of `{self.location}` ignores conditional writes, so records could be exported twice",
+                    hint="upgrade it, or use an Iceberg catalog; for Google Cloud Storage, write `gs://`",
+                )
 
     def upload(self, files: Mapping[str, Path]) -> None:
         for path, local in files.items():

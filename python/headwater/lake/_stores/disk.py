@@ -68,18 +68,19 @@ def make_directory(path: Path) -> None:
     make_directories([path])
 
 
-def make_directories(paths: Collection[Path]) -> None:
+def make_directories(paths: Collection[Path], durable: Collection[Path] = ()) -> None:
     """Creates directories and their parents durably, with one sync for all that have the same parent.
 
     An existing directory is synced too, because its creator may have been killed before it could do that. Those further
-    up need no sync: each is durable before it gets a child.
+    up need no sync: each is durable before it gets a child. Neither do those that are known to be `durable`.
     """
+    paths = [path for path in paths if not (path in durable and path.is_dir())]
     missing = [path for path in paths if not path.is_dir()]
     parents = {path.parent for path in missing}
     if drive := next((path for path in missing if path.parent == path), None):
         raise StorageError(f"the drive `{drive}` does not exist")
     if parents:
-        make_directories(parents)
+        make_directories(parents, durable)
     for path in missing:
         path.mkdir(exist_ok=True)
     for parent in parents:

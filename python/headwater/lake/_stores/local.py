@@ -59,8 +59,7 @@ class LocalStore(Store):
                 return False
         return True
 
-    def _write_claim(self, format: str) -> None:
-        super()._write_claim(format)
+    def _check_excludes_writers(self, format: str, content: bytes) -> None:
         # A commit to a Parquet directory replaces a file, which only a lock can make conditional.
         if self._is_private or self.location in _unprotected or (self.has_links and format != "parquet"):
             return
@@ -116,8 +115,9 @@ class LocalStore(Store):
         return paths
 
     def _make_folders(self, folders: Collection[Path]) -> None:
-        make_directories([folder for folder in folders if not (folder in self._durable_folders and folder.is_dir())])
-        self._durable_folders.update(folders)
+        make_directories(folders, self._durable_folders)
+        if folders:
+            self._durable_folders.update(folders, [self.root])
 
     @contextmanager
     def _temporary(self, content: bytes) -> Iterator[Path]:

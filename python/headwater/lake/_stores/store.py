@@ -109,25 +109,21 @@ class Store(ABC):
         return content.decode() or "parquet"
 
     def claim(self, format: str) -> None:
-        """Reserves the location for one format, and checks that the store rejects conflicting writes."""
+        """Reserves the location for one format, and checks that the store can exclude other writers."""
         # The table may have been deleted since the last commit.
         if not self._is_claimed or self.format() != format:
-            self._write_claim(format)
+            content = b"" if format == "parquet" else format.encode()
+            try:
+                self.write_if(FORMAT_FILE, content, None)
+            except ConflictError:
+                if self.format() != format:
+                    raise MisuseError(f"`{self.location}` holds a table of another format than {format}") from None
+            self._check_excludes_writers(format, content)
             self._is_claimed = True
 
-    def _write_claim(self, format: str) -> None:
-        content = b"" if format == "parquet" else format.encode()
-        with suppress(ConflictError):
-            self.write_if(FORMAT_FILE, content, None)
-        if self.read(FORMAT_FILE) != content:
-            raise MisuseError(f"`{self.location}` holds a table of another format than {format}")
-        for wrong in (None, b"another content"):
-            with suppress(ConflictError):
-                self.write_if(FORMAT_FILE, content, wrong)
-                raise StorageError(
-                    f"the server of `{self.location}` ignores conditional writes, so records could be exported twice",
-                    hint="upgrade it, or use an Iceberg catalog; for Google Cloud Storage, write `gs://`",
-                )
+    @abstractmethod
+    def _check_excludes_writers(self, format: str, content: bytes) -> None:
+        """Warns or raises an error if two writers could both commit. `FORMAT_FILE` exists with this content."""
 
 
 @contextmanager

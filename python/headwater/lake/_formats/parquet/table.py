@@ -119,7 +119,7 @@ class ParquetDirectory(Table):
             if not loaded.is_current():
                 # Another writer has already completed the loaded commit.
                 return
-            searches_barriers = self._published is None
+            searches_barriers = self._published is None and loaded.manifest.commit > 1
             self._published = None
             publish(self.store, loaded.manifest, staged, searches_barriers=searches_barriers)
             self._published = self._loaded = loaded.move() if loaded.must_move else loaded
