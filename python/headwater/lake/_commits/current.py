@@ -21,6 +21,7 @@ from headwater._sources.changes import IS_DELETED, KEEP_BAD_ROWS, KEY, Changes, 
 from headwater._sources.names import ACTION, IS_TOMBSTONE, SOURCE_TIME, VALUE_ERRORS
 from headwater._sources.order import Order
 from headwater.lake._errors import TooManyChangesError
+from headwater.lake._state.coverage import Flaw
 from headwater.lake._state.reading import BadRows
 from headwater.lake._state.state import Current, State
 from headwater.lake._tables.commit import Commit
@@ -46,25 +47,30 @@ def changes_of(records: ExportPlan, state: State, *, has_dead_letters: bool) -> 
 class Upsert:
     """The last change of each key in the records of one commit. Raises `TooManyChangesError` if they are too many.
 
-    `is_last` says that no further commit of this run brings later records.
+    `was_provisional` is about the table before this commit. `Writer.commit` describes `is_last`.
 
     Attributes:
         state: the state of the table after the changes.
         bad_rows: the number of records with a bad key or value.
-        has_values: whether any record is not a tombstone.
     """
 
-    def __init__(self, plan: ExportPlan, batches: Iterable[TableRows], state: State, *, is_last: bool) -> None:
+    def __init__(
+        self, plan: ExportPlan, batches: Iterable[TableRows], state: State, *, was_provisional: bool, is_last: bool
+    ) -> None:
         assert state.current is not None
         # The truncations of the source table that earlier commits have applied.
         self._applied_truncations = list(state.current.truncations)
         order = Order(state.topic, max(state.offsets, default=0) + 1, plan.options.on_unknown_order, warn)
         self._changes = changes = Changes(plan, order, self._applied_truncations, state.current.has_key_schemas)
-        self.bad_rows, self.has_values = _add_records(changes, batches, state)
+        self.bad_rows, has_values = _add_records(changes, batches, state)
         if is_last:
             changes.check_compaction("the next export adds them")
         truncations = tuple(sorted(changes.truncations.values()))
-        self.state = replace(state, current=Current(truncations, changes.has_key_schemas))
+        current = Current(truncations, changes.has_key_schemas)
+        # Tombstones do not show the format.
+        self.state = replace(state, current=current, is_provisional=was_provisional and not has_values)
+        if self.bad_rows:
+            self.state = self.state.with_flaw(Flaw.BAD_ROWS)
         self._has_new_truncation = truncations != state.current.truncations
         key_type = pa.schema(state.fields).field(state.record.key).type
         self._stores_canonical_keys = plan.formats.key_format == "bytes" or pa.types.is_binary(key_type)

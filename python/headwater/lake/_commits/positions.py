@@ -41,21 +41,20 @@ def resolve_bounds(feed: Feed, stored: State | None, partitioning: Partitioning)
     """Resolves the options of a run for a table with the `stored` state, or for a new one."""
     plans = feed.plans
     options = plans.options
+    current = Current() if (stored.is_current_state if stored else options.current_state) else None
     if stored:
         if not partitioning.levels:
             partitioning = Partitioning(tuple(Level(each.source, each.unit) for each in stored.partitioning.levels))
         reading = feed.reading(stored)
-        current = Current() if stored.is_current_state else None
         is_provisional = stored.is_provisional
     else:
         reading = plans.given
         if reading.rows.bad_rows is BadRows.UNSET:
             reading = reading.with_bad_rows(DEFAULT_BAD_ROWS)
-        current = Current() if options.current_state else None
         empty = State(plans.topic, Position(), reading, partitioning, current=current)
-        found = recognize(plans, empty, feed.bad_records, options.start, options.end)
-        reading = replace(reading, formats=found.formats)
-        is_provisional = not found.is_final
+        formats, is_final = recognize(plans, empty, feed.bad_records, options.start, options.end)
+        reading = replace(reading, formats=formats)
+        is_provisional = not is_final
     plan = plans.plan(reading, options.start, options.end)
     reading = reading.with_times(plan.times)
     if stored:
@@ -65,14 +64,8 @@ def resolve_bounds(feed: Feed, stored: State | None, partitioning: Partitioning)
     starts = start_offsets_of(plan)
     feed.accept(plan.losses)
     position = Position(dict(starts), starts.topic_id)
-    initial = State(
-        plans.topic,
-        position,
-        reading,
-        partitioning.for_record(reading.record),
-        current=current,
-        is_provisional=is_provisional,
-    )
+    partitioning = partitioning.for_record(reading.record)
+    initial = State(plans.topic, position, reading, partitioning, current=current, is_provisional=is_provisional)
     return RunBounds(initial, {} if options.end is None else ends_of(plan), plan.shortfalls)
 
 

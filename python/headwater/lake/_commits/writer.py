@@ -24,7 +24,6 @@ from headwater.lake._records.column_warnings import warn_about_hidden_columns, w
 from headwater.lake._records.feed import Feed
 from headwater.lake._records.recognition import warn_if_decodable
 from headwater.lake._rules.checks import check_columns
-from headwater.lake._state.coverage import Flaw
 from headwater.lake._state.rules import covers, field_paths
 from headwater.lake._state.state import State
 from headwater.lake._tables.commit import Commit, committing
@@ -81,10 +80,22 @@ class Writer:
         elif changed and after.schema.inference and (schema := records.value_schema) and schema.names:
             log.info("value schema: %s", schema)
 
+        row_filter = RowFilter(records, after, self._send if self._send_dead_letters else None)
+        rows = self._counted(row_filter.good_rows())
         if after.is_current_state:
-            commit, bad_rows = self._upsert(table, records, before, after, outdated, is_last=is_last)
+            # Only the current state needs pyarrow.
+            from headwater.lake._commits.current import Upsert
+
+            upsert = Upsert(records, rows, after, was_provisional=before.is_provisional, is_last=is_last)
+            with committing(table, upsert.state, self._settings.encoding) as commit:
+                upsert.write(commit, table.files(), outdated)
+            bad_rows = upsert.bad_rows
         else:
-            commit = self._append(table, records, after, outdated, first_day)
+            with committing(table, after, self._settings.encoding, first_day) as commit:
+                for file in outdated:
+                    commit.rewrite([file])
+                commit.append(rows)
+                commit.note_dead_letters(row_filter.dead_letters)
             bad_rows = commit.bad_rows
         self._count(commit, bad_rows, total_lag(before.offsets, after.offsets), end_offsets(feed.plans, after))
 
@@ -125,35 +136,6 @@ class Writer:
         if self._send_dead_letters and not (can_be_bad or self._has_warned_of_dead_letters):
             self._has_warned_of_dead_letters = True
             warn("`dead_letters` has no effect, because the table has bytes", arguments={"dead_letters": None})
-
-    def _append(
-        self, table: Table, records: ExportPlan, state: State, outdated: list[DataFile], first_day: date
-    ) -> Commit:
-        """Commits a row for each record."""
-        row_filter = RowFilter(records, state, self._send if self._send_dead_letters else None)
-        with committing(table, state, self._settings.encoding, first_day) as commit:
-            for file in outdated:
-                commit.rewrite([file])
-            commit.append(self._counted(row_filter.good_rows()))
-            commit.note_dead_letters(row_filter.dead_letters)
-        return commit
-
-    def _upsert(
-        self, table: Table, records: ExportPlan, before: State, state: State, outdated: list[DataFile], *, is_last: bool
-    ) -> tuple[Commit, int]:
-        """Commits the last row of each key. Also returns the number of bad records."""
-        # Only the current state needs pyarrow.
-        from headwater.lake._commits.current import Upsert
-
-        row_filter = RowFilter(records, state, self._send if self._send_dead_letters else None)
-        upsert = Upsert(records, self._counted(row_filter.good_rows()), state, is_last=is_last)
-        # Tombstones do not show the format.
-        state = replace(upsert.state, is_provisional=before.is_provisional and not upsert.has_values)
-        if upsert.bad_rows:
-            state = state.with_flaw(Flaw.BAD_ROWS)
-        with committing(table, state, self._settings.encoding) as commit:
-            upsert.write(commit, table.files(), outdated)
-        return commit, upsert.bad_rows
 
     def _send(self, bad: list[BadRecord]) -> None:
         assert self._send_dead_letters is not None

@@ -38,9 +38,8 @@ def effective_bad_rows(destination: Destination, reading: Reading, given: Readin
     match destination:
         case Destination.QUERY:
             # A table with rules has no error column, so a row of nulls would be unexplained. The query must ask for it.
-            return (
-                BadRows.FAIL if reading.rules and given.rows.bad_rows is not BadRows.COLUMN else reading.rows.bad_rows
-            )
+            is_refused = reading.rules and given.rows.bad_rows is not BadRows.COLUMN
+            return BadRows.FAIL if is_refused else reading.rows.bad_rows
         case Destination.TABLE:
             # The raw bytes of the record would have the fields that the table leaves out.
             return BadRows.FAIL if reading.leaves_out_fields else reading.rows.bad_rows

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
-from typing import NamedTuple
 
 from headwater._clients.types import Offsets, Position
 from headwater.errors import MisuseError
@@ -20,16 +19,13 @@ from headwater.lake._state.run_options import parse_envelope, with_named_formats
 from headwater.lake._state.state import State
 
 
-class Recognized(NamedTuple):
-    formats: Formats
-    # False if the topic has no value or schema yet, so that the formats are only a default.
-    is_final: bool
-
-
 def recognize(
     plans: Plans, state: State, bad_records: Destination, start: Position | None, end: Position | None = None
-) -> Recognized:
-    """Returns the formats that the run names, and takes the others from a sample of these records."""
+) -> tuple[Formats, bool]:
+    """Returns the formats that the run names, and takes the others from a sample of these records.
+
+    Also returns whether they are final. They are only a default while the topic has no value or schema.
+    """
     named = with_named_formats(state.reading.formats, plans.given.formats)
     plan = plans.plan(_reading_of_sample(state.reading, named, bad_records), start, end)
     with fetching(plan):
@@ -45,7 +41,7 @@ def recognize(
         envelope=Envelope.UNKNOWN if envelope is Envelope.ABSENT and not found.is_final else envelope,
         wraps_values=found.wraps_values,
     )
-    return Recognized(formats, found.is_final)
+    return formats, found.is_final
 
 
 def _reading_of_sample(reading: Reading, named: Formats, bad_records: Destination) -> Reading:
@@ -65,7 +61,7 @@ def with_known_formats(plans: Plans, state: State, bad_records: Destination) -> 
     stored = state.reading.formats
     if not (state.is_provisional or stored.envelope is Envelope.UNKNOWN):
         return state
-    found = recognize(plans, state, bad_records, state.position.checkpoint).formats
+    found, _ = recognize(plans, state, bad_records, state.position.checkpoint)
     if not state.is_provisional:
         # The table already has decoded columns. If the first values have no known format, they count as bad records.
         found = replace(found, value_format=found.value_format or stored.value_format)

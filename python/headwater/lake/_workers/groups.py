@@ -45,7 +45,7 @@ class Groups:
     def _members(self, topics: Collection[TopicExport]) -> dict[str, list[TopicExport]]:
         members: dict[str, list[TopicExport]] = {}
         for topic in topics:
-            if self.default_name and not topic.unclaimed_group:
+            if self.default_name and not topic.group_to_claim:
                 members.setdefault(topic.transfer.retention_group or self.default_name, []).append(topic)
         return members
 

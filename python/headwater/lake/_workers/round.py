@@ -17,11 +17,11 @@ from headwater.lake._state.state import State
 class Round(Worker):
     """Commits the records that a topic has now, and ends. The `TopicExport` decides about retries.
 
-    With an `unclaimed_group`, it only claims the table: it chooses the group that holds the retention. That is quick,
+    With a `group_to_claim`, it only claims the table: it chooses the group that holds the retention. That is quick,
     so the retention of all topics is held before the first long export begins.
     """
 
-    def __init__(self, transfer: Transfer, unclaimed_group: str | None, on_end: Callable[[], object]) -> None:
+    def __init__(self, transfer: Transfer, group_to_claim: str | None, on_end: Callable[[], object]) -> None:
         super().__init__(transfer.topic, log, retries=0)
         self.is_watched = True
         # Whether the thread is done with the transfer. Only then are `error` and the next two attributes final.
@@ -31,14 +31,14 @@ class Round(Worker):
         # Where one of many topics would continue after a lasting error, so that it still shows its lag.
         self.unread: Offsets | None = None
         self._transfer = transfer
-        self._unclaimed_group = unclaimed_group
+        self._group_to_claim = group_to_claim
         self._on_end = on_end
 
     def attempt(self) -> None:
         if self._transfer.settings.is_one_of_many:
             name_topic_in_messages(self.name)
-        if self._unclaimed_group:
-            self._transfer.retention_group = _choose_retention_group(self._transfer, self._unclaimed_group)
+        if self._group_to_claim:
+            self._transfer.retention_group = _choose_retention_group(self._transfer, self._group_to_claim)
         else:
             self._transfer.catch_up(is_following=self.is_following)
             self.has_caught_up = True

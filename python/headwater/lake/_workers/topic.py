@@ -81,8 +81,8 @@ class TopicExport:
         return failure.error if failure and failure.is_lasting else None
 
     @property
-    def unclaimed_group(self) -> str | None:
-        """The default group, while the table has yet to take its hold on the retention."""
+    def group_to_claim(self) -> str | None:
+        """The default group, if the table must hold the retention and has not chosen its group yet."""
         must_claim = self.transfer.options.hold_retention and not self.transfer.retention_group
         return self._default_group if must_claim else None
 
@@ -132,7 +132,7 @@ class TopicExport:
             return
         self._round_goals = set(self.goals)
         self._round_ends = self._ends
-        self.round = Round(self.transfer, self.unclaimed_group, on_end)
+        self.round = Round(self.transfer, self.group_to_claim, on_end)
         self.round.is_following = is_following
         self.round.start()
 

@@ -55,6 +55,7 @@ class TopicExports(ABC):
         return None
 
     def needs_lookups(self, *, is_following: bool) -> bool:
+        """Returns whether the worker should ask the cluster for the ends of the topics."""
         return True
 
     @abstractmethod
