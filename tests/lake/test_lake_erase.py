@@ -387,6 +387,20 @@ def test_an_unclear_record_keeps_no_row_that_clearly_matches(local: Lake) -> Non
     assert EMAIL.encode() not in stored_bytes(local.to)
 
 
+@pytest.mark.parametrize("options", [{"bad_rows": "column"}, {"value_format": "bytes"}], ids=["columns", "bytes"])
+def test_an_erasure_succeeds_once_its_filter_keeps_each_unclear_record(directory: Lake, options: Any) -> None:
+    send_text(directory, '{"id": 8}')
+    directory.export(**options)
+    send_text(directory, "error 7 of 9", "retry 7", '{"id": 7, "note": "error 7", "qt')
+    directory.export(**options)
+    with pytest.raises(MisuseError, match=f"""{ONE_UNCLEAR} .*b'retry 7'\nhint: .*`and \\$ != "TEXT"`"""):
+        lake.erase(directory.to, 'id = 7 and $ != "error 7"')
+    assert lake.erase(directory.to, 'id = 7 and $ != "error 7" and $ != retry').rows == 0
+    with pytest.raises(MisuseError, match="would erase all rows"):
+        lake.erase(directory.to, "$ != retry")
+    assert lake.describe_table(directory.to).records == 3
+
+
 def test_valid_json_in_a_table_of_bytes(directory: Lake) -> None:
     others = [{"after": BOB}, BOB | {"friend": ANN}]
     send_text(directory, *map(json.dumps, [{"after": ANN}, {"payload": {"before": ANN}}, {"Email": EMAIL}, *others]))

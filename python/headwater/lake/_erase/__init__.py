@@ -1,1 +1,1 @@
-"""`erase.py` deletes the rows that `matching.py` finds, with tests from `compiler.py` and with `raw_search.py`."""
+"""`erase.py` deletes the rows that `matching.py` finds. `raw_search.py` searches the bytes of bad records for it."""

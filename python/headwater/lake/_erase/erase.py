@@ -25,6 +25,7 @@ from headwater.lake._formats.detection import Location, open_existing
 from headwater.lake._messages import log
 from headwater.lake._rules.names import ADDRESS, address_fields
 from headwater.lake._rules.schema import without_fields
+from headwater.lake._state.rules import filtered_field
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import storage_errors
 from headwater.lake._tables.commit import Commit, commit_nothing, committing
@@ -82,7 +83,7 @@ def erase(
 
     Raises:
         MisuseError: the table does not exist, or lacks a column of the filter, or has raw bytes that may match.
-            In the last case, the rows that clearly match are deleted first.
+            In the last case, the rows that clearly match are deleted first. `and $ != "TEXT"` accepts the others.
         StorageError: other writers have replaced the same files 20 times, or a purge cannot list the table's files.
     """
     require("pyarrow", "lake")
@@ -94,15 +95,15 @@ def erase(
             opened, _ = open_existing(table, catalog, storage_options)
             eraser = _Eraser(opened, filter)
             if dry_run:
-                found = until_no_conflict(opened, eraser.find).rows
-                eraser.check_none_is_unclear(f"the rows that match would be erased ({sum(found.values()):,})")
+                found = until_no_conflict(opened, eraser.find)
             else:
                 prune(opened)
-                found = eraser.erase_and_purge() if purge else eraser.erase()
-                eraser.check_none_is_unclear(f"the rows that match are erased ({sum(found.values()):,})")
-                eraser.check_address_is_gone()
-            has_history = opened.lists_files and (dry_run or not purge)
-            return Erasure(sum(found.values()), len(found), has_history)
+                found = eraser.erase(purge=purge)
+            rows = sum(found.rows.values())
+            _check_none_is_unclear(found, f"the rows that match {'would be' if dry_run else 'are'} erased ({rows:,})")
+            if opened.state and not dry_run:
+                _check_address_is_gone(opened.state, filter)
+            return Erasure(rows, len(found.rows), has_history=opened.lists_files and (dry_run or not purge))
 
     return watched("erase", erase_all, log)
 
@@ -116,16 +117,25 @@ class _Found(NamedTuple):
     fields: set[tuple[str, ...]]
     # The files to write again. Dropping a field needs all of them.
     files: list[DataFile]
+    # The first bytes of each raw record that may match.
+    unclear: list[bytes]
 
 
-class _Searched(NamedTuple):
-    """What one file has."""
-
+class _InFile(NamedTuple):
     rows: int
     # The fields named after an email address in which its remaining rows have values.
     used_fields: set[str]
-    # The first bytes of each raw record that may match.
     unclear: list[bytes]
+
+
+def _check_none_is_unclear(found: _Found, outcome: str) -> None:
+    if found.unclear:
+        shown = ", ".join(map(repr, found.unclear[:_SHOWN_RECORDS]))
+        raise MisuseError(
+            f"{outcome}, but raw records remain ({len(found.unclear):,}) that have a value of the filter, "
+            f"though not as a field: {shown}",
+            hint='name a part of each: to erase it, use the filter `$ ~ "TEXT"`; to keep it, add `and $ != "TEXT"`',
+        )
 
 
 class _Eraser:
@@ -133,9 +143,7 @@ class _Eraser:
         self._table = table
         self._filter = filter
         # Files never change, so each is only searched once.
-        self._searched: dict[DataFile, _Searched] = {}
-        # The unclear records of the last search.
-        self._unclear: list[bytes] = []
+        self._searched: dict[DataFile, _InFile] = {}
 
     @property
     def _state(self) -> State:
@@ -143,80 +151,88 @@ class _Eraser:
             raise MisuseError(f"the table `{self._table.name}` was deleted")
         return self._table.state
 
-    def _compile_filter(self) -> Matcher:
-        from headwater.lake._erase.compiler import Compiler
+    def _matcher(self) -> Matcher:
+        from headwater.lake._erase.matching import Matcher
 
-        return Compiler(self._filter, self._state).matcher()
+        return Matcher(self._filter, self._state)
 
     def find(self) -> _Found:
         """Searches the loaded version."""
-        matcher = self._compile_filter()
+        matcher = self._matcher()
         addresses = address_fields(self._state.fields)
         files = self._table.files()
         for file in files:
             if file not in self._searched:
                 self._searched[file] = self._search(file, matcher, {names[0] for names in addresses.values()})
-        self._unclear = [raw for file in files for raw in self._searched[file].unclear]
         rows = {file: self._searched[file].rows for file in files if self._searched[file].rows}
         used = {path for file in files for path in self._searched[file].used_fields}
         fields = {names for path, names in addresses.items() if path not in used}
-        return _Found(rows, fields, files if fields else list(rows))
+        unclear = [raw for file in files for raw in self._searched[file].unclear]
+        return _Found(rows, fields, files if fields else list(rows), unclear)
 
-    def _search(self, file: DataFile, matcher: Matcher, columns_with_addresses: set[str]) -> _Searched:
+    def _search(self, file: DataFile, matcher: Matcher, columns_with_addresses: set[str]) -> _InFile:
         from headwater.lake._rules.fields import fields_with_values
 
         count = 0
         used: set[str] = set()
         unclear: list[bytes] = []
         with Readers(self._table) as readers:
-            for rows in readers.fields(file, self._state, {*matcher.columns, *columns_with_addresses}):
+            for rows in readers.fields(file, self._state, matcher.columns | columns_with_addresses):
                 others, raws = matcher.without_matches(rows)
                 unclear += raws
                 count += len(rows) - len(others)
                 if columns_with_addresses:
                     used |= fields_with_values(others)
-        return _Searched(count, used, unclear)
+        return _InFile(count, used, unclear)
 
-    def check_none_is_unclear(self, outcome: str) -> None:
-        """Raises a `MisuseError` if a raw record may match.
-
-        This comes after the commit, because a condition that excludes such a record can also exclude clear matches.
-        """
-        if self._unclear:
-            shown = ", ".join(map(repr, self._unclear[:_SHOWN_RECORDS]))
-            raise MisuseError(
-                f"{outcome}, but raw records remain ({len(self._unclear):,}) that have a value of the filter, "
-                f"though not as a field: {shown}",
-                hint='to erase such records, name their text: `$ ~ "TEXT"`; to keep them, do nothing more',
-            )
-
-    def check_address_is_gone(self) -> None:
-        """Raises a `MisuseError` if the metadata of the table still has the email address of the filter."""
-        (_, operator, address, _), *others = FieldFilter(self._filter).conditions
-        if others or operator not in ("=", "==") or not ADDRESS.fullmatch(address):
-            return
-        for names in address_fields(self._state.fields).values():
-            if mentions(names[-1], address):
-                path = ".".join(map(json.dumps, names))
-                hint = f"erase these rows too, with `{path} != null`, or drop `{names[0]}` in an export"
-                raise MisuseError(f"the rows are erased, but other rows have the field `{path}`", hint=hint)
-        if mentions(json.dumps(self._state.to_json()["reading"]), address):
-            problem = "the rows are erased, but the options of the table, such as its filter, have this address"
-            raise MisuseError(problem, hint="export to a new table without it")
-
-    def erase(self) -> dict[DataFile, int]:
-        """Deletes the matching rows, and returns their number in each file."""
-        found = change_newest(self._table, self._attempt)
-        remaining = until_no_conflict(self._table, self._table.files)
-        emptied_folders = {file.folder for file in found} - {file.folder for file in remaining}
-        if emptied_folders and self._state.partitioning.levels:
-            change_newest(self._table, self._add_clean_version)
-        return found
-
-    def erase_and_purge(self) -> dict[DataFile, int]:
-        """Also deletes the earlier versions, and the files that none lists."""
+    def erase(self, *, purge: bool) -> _Found:
         table = self._table
         found = change_newest(table, self._attempt)
+        if purge:
+            self._purge()
+        elif self._state.partitioning.levels:
+            remaining = until_no_conflict(table, table.files)
+            if {file.folder for file in found.rows} - {file.folder for file in remaining}:
+                change_newest(table, self._add_clean_version)
+        return found
+
+    def _attempt(self) -> _Found:
+        """Rewrites the files with matches, and then those that an export has appended meanwhile.
+
+        Raises `ConflictError` if another writer has done more than to append.
+        """
+        table = self._table
+        found = self.find()
+        if not found.files:
+            return found
+        table.check_no_gap()
+        columns = self._state.columns
+        fields = found.fields
+        rewritten: set[DataFile] = set()
+        with committing(table, without_fields(self._state, fields), Encoding(1)) as commit:
+            while pending := [file for file in found.files if file not in rewritten]:
+                commit.remove(pending)
+                commit.append(self._remaining(commit, pending))
+                rewritten.update(pending)
+                table.refresh()
+                table.recover()
+                table.check_no_gap()
+                found = self.find()
+                if self._state.columns != columns or found.fields != fields or not rewritten.issubset(found.files):
+                    raise ConflictError
+            commit.rebase(without_fields(self._state, fields).with_deleted_rows_in(file.folder for file in found.rows))
+        return found
+
+    def _remaining(self, commit: Commit, files: list[DataFile]) -> Iterator[TableRows]:
+        matcher = self._matcher()
+        for file in files:
+            for rows in commit.readers.fields(file, self._state):
+                others, _ = matcher.without_matches(rows)
+                yield others
+
+    def _purge(self) -> None:
+        """Deletes the earlier versions, and the files that no version lists."""
+        table = self._table
         # List the files before an empty commit. Those that no version lists afterwards are either left from a crash, or
         # belong to another writer's commit, which ours has made fail. So they are safe to delete.
         try:
@@ -227,7 +243,6 @@ class _Eraser:
             raise error.reworded(f"{done}, but files of killed exports can still have them: {error.message}") from None
         self._delete_history()
         until_no_conflict(table, lambda: table.delete_unlisted(stored))
-        return found
 
     def _delete_history(self) -> None:
         change_newest(self._table, self._add_clean_version)
@@ -238,43 +253,21 @@ class _Eraser:
         self._table.check_no_gap()
         commit_nothing(self._table)
 
-    def _attempt(self) -> dict[DataFile, int]:
-        """Makes one attempt of `erase` on the loaded version. May raise `ConflictError`."""
-        table = self._table
-        found = self.find()
-        if not found.files:
-            return found.rows
-        table.check_no_gap()
-        with committing(table, without_fields(self._state, found.fields), Encoding(1)) as commit:
-            found = self._rewrite_until_current(commit, found)
-            after = without_fields(self._state, found.fields)
-            commit.rebase(after.with_deleted_rows_in(file.folder for file in found.rows))
-        return found.rows
 
-    def _rewrite_until_current(self, commit: Commit, first: _Found) -> _Found:
-        """Rewrites the found files, and then those that an export has appended meanwhile. Returns the last search.
-
-        Raises `ConflictError` if another writer has done more than to append.
-        """
-        columns = self._state.columns
-        found = first
-        rewritten: set[DataFile] = set()
-        while pending := [file for file in found.files if file not in rewritten]:
-            commit.remove(pending)
-            commit.append(self._remaining(commit, pending))
-            rewritten.update(pending)
-            self._table.refresh()
-            self._table.recover()
-            self._table.check_no_gap()
-            found = self.find()
-            has_same_columns = self._state.columns == columns and found.fields == first.fields
-            if not (has_same_columns and rewritten.issubset(found.files)):
-                raise ConflictError
-        return found
-
-    def _remaining(self, commit: Commit, files: list[DataFile]) -> Iterator[TableRows]:
-        matcher = self._compile_filter()
-        for file in files:
-            for rows in commit.readers.fields(file, self._state):
-                others, _ = matcher.without_matches(rows)
-                yield others
+def _check_address_is_gone(state: State, filter: str) -> None:
+    """Raises a `MisuseError` if the filter is one email address, and the table's metadata still has it."""
+    (_, operator, address, _), *others = FieldFilter(filter).conditions
+    if (
+        any(filtered_field(path) for path, *_ in others)
+        or operator not in ("=", "==")
+        or not ADDRESS.fullmatch(address)
+    ):
+        return
+    for names in address_fields(state.fields).values():
+        if mentions(names[-1], address):
+            path = ".".join(map(json.dumps, names))
+            hint = f"erase these rows too, with `{path} != null`, or drop `{names[0]}` in an export"
+            raise MisuseError(f"the rows are erased, but other rows have the field `{path}`", hint=hint)
+    if mentions(json.dumps(state.to_json()["reading"]), address):
+        problem = "the rows are erased, but the options of the table, such as its filter, have this address"
+        raise MisuseError(problem, hint="export to a new table without it")
