@@ -13,7 +13,7 @@ from typing import Any
 import headwater
 import pytest
 from headwater import connect, lake
-from headwater.errors import CorruptRecordError, MisuseError
+from headwater.errors import CorruptRecordError, HeadwaterError, MisuseError
 from support.lakes import Lake, stored_bytes
 from support.server import headwater as command
 
@@ -454,6 +454,72 @@ def test_a_copy_under_another_name_stops_the_table(
     assert PHONE not in str(stop.value)
     assert not list(Path(directory.to).rglob("*.parquet"))
     assert directory.export(**{option: rule}, keep=copy).records == len(records)
+
+
+@pytest.mark.parametrize("stored", [0, 6])
+def test_short_copies_are_also_found_in_small_commits(directory: Lake, stored: int) -> None:
+    records = [{"customer": 500 + n, "ref": 500 + n} for n in range(12)]
+    if stored:
+        # Until the topic has ten different values, they may be equal by chance.
+        directory.send(records[:stored])
+        directory.export(drop="customer")
+    directory.send(records[stored:])
+    with pytest.raises(MisuseError, match="`ref` repeats"):
+        directory.export(drop="customer", commit_records=2)
+    assert (b"'ref': 511" in stored_bytes(directory.to), b"'ref': 500" in stored_bytes(directory.to)) == (
+        False,
+        stored > 0,
+    )
+
+
+def test_short_copies_are_also_found_in_small_files(directory: Lake) -> None:
+    directory.send([{"customer": 500 + n, "ref": 500 + n} for n in range(12)])
+    directory.export(commit_records=4)
+    with pytest.raises(MisuseError, match="`ref` repeats"):
+        directory.export(drop="customer")
+
+
+@pytest.mark.parametrize("bad_rows", [None, "column"])
+@pytest.mark.parametrize(
+    ("later", "problem"),
+    [
+        ([{"phone": PHONE, "note": f"call {PHONE}"}], "`note` repeats"),
+        ([{"phone": str(n), "ref": n} for n in range(500, 520)], "`ref` repeats"),
+        ([{"to": {"Phone": "1"}}], "also have `to.Phone`"),
+        ([{"note": json.dumps({"phone": 1})}], "has a key that is"),
+    ],
+    ids=range(4),
+)
+def test_a_query_stops_at_the_same_records_as_the_export(
+    directory: Lake, later: list[dict[str, Any]], problem: str, bad_rows: str | None
+) -> None:
+    directory.send([{"phone": PHONE, "note": "none"}] * 2)
+    directory.export(drop="phone")
+    directory.send(later)
+    with pytest.raises(HeadwaterError, match=problem):
+        directory.export()
+    for columns in ("*", "count(*)"):
+        query = f'SELECT {columns} FROM "{directory.topic}"'
+        with pytest.raises(HeadwaterError, match=f"(?s){problem}.*`end`"):
+            headwater.sql(query, directory.target, lake=directory.to, bad_rows=bad_rows).fetchall()
+    assert len(directory.scan(end=1)) == 2
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+@pytest.mark.parametrize("bad", [f"garbage {PHONE}", f'{{"n": {{"phone": "{PHONE}"}}}}'], ids=["garbage", "misfit"])
+@pytest.mark.parametrize("options", [{"drop": "phone"}, {"bad_rows": "fail"}, {"value_schema": "n long"}], ids=str)
+def test_a_count_stops_at_a_new_bad_record(directory: Lake, bad: str, options: dict[str, Any]) -> None:
+    directory.send([{"phone": PHONE}])
+    directory.export(**options)
+    send_text(directory, bad)
+    with pytest.raises(CorruptRecordError, match=r'(?s)offset 1 is bad.*`bad_rows="column"`'):
+        headwater.sql(f'SELECT count(*) FROM "{directory.topic}"', directory.target, lake=directory.to).fetchall()
+    rows = directory.scan(bad_rows="column")
+    assert rows["n"].to_pylist() == [0, None]
+    assert rows["__value_error"].is_valid().to_pylist() == [False, True]
+    assert (PHONE in str(rows.to_pylist())) == ("drop" not in options)
+    query = f'SELECT count(*), count(__value_error) FROM "{directory.topic}"'
+    assert headwater.sql(query, directory.target, lake=directory.to, bad_rows="column").fetchall() == [(2, 1)]
 
 
 @pytest.mark.filterwarnings("ignore::RuntimeWarning")

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import chain, starmap
 
 from headwater._headwater import ExportPlan, TableRows
 from headwater._runtime.dead_letters import BadRecord
 from headwater.lake._records.bad_records import with_export_hints
-from headwater.lake._records.plans import fetching
+from headwater.lake._records.inference import nearby_rows
+from headwater.lake._records.plans import Plans, fetching
 from headwater.lake._state.dead_letters import Span, covering
 from headwater.lake._state.state import State
 
@@ -23,8 +25,11 @@ _RECORD_BYTES = 500
 class RowFilter:
     """Reads the rows of one commit. `dead_letters` has the offsets of the records that it has left out so far."""
 
-    def __init__(self, records: ExportPlan, state: State, send_dead_letters: SendDeadLetters | None) -> None:
+    def __init__(
+        self, plans: Plans, records: ExportPlan, state: State, send_dead_letters: SendDeadLetters | None
+    ) -> None:
         self.dead_letters: tuple[Span, ...] = ()
+        self._plans = plans
         self._records = records
         self._state = state
         self._send = send_dead_letters
@@ -55,9 +60,13 @@ class RowFilter:
 
     def _with_rules(self, rows: TableRows) -> TableRows:
         # Only rules need pyarrow.
-        from headwater.lake._rules.rows import apply_rules
+        from headwater.lake._rules.masking import masked
+        from headwater.lake._rules.rows import checked_rows
 
-        return apply_rules(rows, self._state, self._without_dead_letters if self._send else None)
+        state = self._state
+        nearby = partial(nearby_rows, self._plans, state)
+        good = checked_rows(rows, state, nearby, self._without_dead_letters if self._send else None)
+        return masked(good, state.reading.rules, state.fields) if good else good
 
     def _without_dead_letters(self, rows: TableRows) -> TableRows:
         if self._send is None:

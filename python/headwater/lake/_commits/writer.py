@@ -80,7 +80,7 @@ class Writer:
         elif changed and after.schema.inference and (schema := records.value_schema) and schema.names:
             log.info("value schema: %s", schema)
 
-        row_filter = RowFilter(records, after, self._send if self._send_dead_letters else None)
+        row_filter = RowFilter(feed.plans, records, after, self._send if self._send_dead_letters else None)
         rows = self._counted(row_filter.good_rows())
         if after.is_current_state:
             # Only the current state needs pyarrow.

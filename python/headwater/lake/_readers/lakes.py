@@ -36,36 +36,29 @@ class Lake:
         self._catalog = catalog
         self._storage_options = storage_options
         self.location = os.fspath(location)
-        # The locations in a folder or a namespace that may have a table, with its topic unless the name has a hash.
-        self._entries: dict[str, str | None] = {}
         if catalog is None:
             self.location = store_at(self.location, storage_options).location
-        self._is_one_table = self._is_table()
-        if self._is_one_table:
-            return
-        self._entries = self._list()
-        if not any(map(self._may_have_table, self._entries)):
+            self._is_one_table = has_table(store_at(self.location, storage_options))
+        else:
+            self._is_one_table = "." in self.location and self._stored_topic(self.location) is not None
+        # The locations in a folder or a namespace that may have a table, with its topic unless the name has a hash.
+        self._entries = {} if self._is_one_table else self._list()
+        if not (self._is_one_table or any(map(self._may_have_table, self._entries))):
             raise MisuseError(f"there is no table at `{self.location}`", hint="`headwater.export` creates it")
 
-    def _is_table(self) -> bool:
-        if self._catalog is None:
-            return has_table(store_at(self.location, self._storage_options))
-        return "." in self.location and self._has_commit(self.location)
-
     def _list(self) -> dict[str, str | None]:
-        in_catalog = self._catalog is not None
-        prefix = f"{self.location}." if in_catalog else f"{self.location.removesuffix('/')}/"
-        named = {prefix + name: topic_of_table(name, in_catalog=in_catalog) for name in sorted(self._names())}
+        if self._catalog is None:
+            prefix = f"{self.location.removesuffix('/')}/"
+            names = store_at(self.location, self._storage_options).names("")
+        else:
+            require("pyiceberg", "iceberg")
+            from headwater.lake._formats.iceberg.catalogs import open_catalog, table_names
+
+            prefix = f"{self.location}."
+            names = table_names(open_catalog(self._catalog, self._storage_options), self.location)
+        named = {prefix + name: topic_of_table(name, in_catalog=self._catalog is not None) for name in sorted(names)}
         # No topic has a table with a name such as `lost+found`.
         return {entry: topic for entry, topic in named.items() if topic is None or self._location_of(topic) == entry}
-
-    def _names(self) -> list[str]:
-        if self._catalog is None:
-            return store_at(self.location, self._storage_options).names("")
-        require("pyiceberg", "iceberg")
-        from headwater.lake._formats.iceberg.catalogs import open_catalog, table_names
-
-        return table_names(open_catalog(self._catalog, self._storage_options), self.location)
 
     def _may_have_table(self, entry: str) -> bool:
         """Rules out the files and folders of other programs. Loading each table of a catalog would take too long."""
@@ -73,8 +66,10 @@ class Lake:
             return self._catalog is not None or has_table(store_at(entry, self._storage_options))
         return False
 
-    def _has_commit(self, location: str) -> bool:
-        return open_table(location, None, self._catalog, self._storage_options).state is not None
+    def _stored_topic(self, location: str) -> str | None:
+        """Loads a table. Returns None if it has no commit."""
+        state = open_table(location, None, self._catalog, self._storage_options).state
+        return state.topic if state else None
 
     def tables(self) -> list[str]:
         """Returns the locations that may have a table, also without a commit."""
@@ -85,7 +80,7 @@ class Lake:
         if self._is_one_table:
             return self.location
         location = self._location_of(topic)
-        exists = location in self._entries and self._may_have_table(location) and self._has_commit(location)
+        exists = location in self._entries and self._may_have_table(location) and self._stored_topic(location)
         return location if exists else None
 
     def _location_of(self, topic: str) -> str:
@@ -94,14 +89,11 @@ class Lake:
     def topics(self, existing: Collection[str]) -> set[str]:
         """Returns the topics that may have a table. The names of the `existing` topics save opening their tables."""
         if self._is_one_table:
-            return {self._stored_topic(self.location)}
+            _, state = open_existing(self.location, self._catalog, self._storage_options)
+            return {state.topic}
         found = {topic for topic in existing if self._location_of(topic) in self._entries}
         for entry in self._entries.keys() - set(map(self._location_of, found)):
             with suppress(MisuseError):
-                if self._may_have_table(entry):
-                    found.add(self._entries[entry] or self._stored_topic(entry))
+                if self._may_have_table(entry) and (topic := self._entries[entry] or self._stored_topic(entry)):
+                    found.add(topic)
         return found
-
-    def _stored_topic(self, location: str) -> str:
-        _, state = open_existing(location, self._catalog, self._storage_options)
-        return state.topic

@@ -18,8 +18,6 @@ from headwater.lake._tables.table import EPOCH
 
 LONG_MAX = 2**63 - 1
 DAY_MICROSECONDS = 86_400_000_000
-ALL_OFFSETS = range(LONG_MAX)
-ALL_TIMES = range(-LONG_MAX, LONG_MAX)
 
 # The first offset and the end of each partition, as in `Plan.ranges`.
 Ranges = dict[int, tuple[int, int]]
@@ -128,7 +126,7 @@ def times_of_days(state: State, days: Days | None) -> range:
     """Returns the timestamps, in microseconds, that the records in the folders of these days can have."""
     level = state.partitioning.time_level
     if not (days and level and level.source == state.record.timestamp):
-        return ALL_TIMES
+        return microseconds(None, None)
     return range((days.first - EPOCH).days * DAY_MICROSECONDS, ((days.last - EPOCH).days + 1) * DAY_MICROSECONDS)
 
 

@@ -9,14 +9,16 @@ from typing import NamedTuple
 
 import pyarrow as pa
 
+from headwater._clients.types import Offsets
 from headwater._display import status_line
 from headwater._headwater import Plan, TableColumns, TableRows
-from headwater._sources.names import RecordColumns
+from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS
 from headwater._sources.pushdown import Where, intersect
 from headwater._sources.source import TopicSource
 from headwater.errors import MisuseError
 from headwater.lake._readers.selection import Selection
-from headwater.lake._readers.stored_files import StoredFiles
+from headwater.lake._readers.stored_files import StoredFiles, lowered
+from headwater.lake._records.engine_text import without_values
 from headwater.lake._rules.masking import masked
 from headwater.lake._state.rules import covers
 from headwater.lake._state.state import State, select_columns
@@ -30,11 +32,6 @@ class Records(NamedTuple):
     # The columns before any `narrow`, so that a later call can select one that an earlier call left out.
     columns: list[str]
 
-    @staticmethod
-    def of(plan: Plan) -> Records:
-        # Narrowing drops the losses of a plan, which pinning has reported already.
-        return Records(plan.narrow(plan.ranges), plan.columns)
-
     @property
     def source(self) -> TopicSource:
         return TopicSource(self.plan)
@@ -43,11 +40,8 @@ class Records(NamedTuple):
         decoded = [name for name in columns if name in self.columns]
         return self._replace(plan=self.source.narrow(decoded or None, where).plan)
 
-    def of_partitions(self, *partitions: int) -> Records:
-        return self.narrow([], Where(partitions))
-
     def by_partition(self) -> list[Records]:
-        return [self.of_partitions(at) for at, (first, end) in self.plan.ranges.items() if first < end]
+        return [self.narrow([], Where((at,))) for at, (first, end) in self.plan.ranges.items() if first < end]
 
 
 class Snapshot(NamedTuple):
@@ -66,44 +60,26 @@ class Snapshot(NamedTuple):
     lacks_beginning: bool
 
     @property
-    def record(self) -> RecordColumns:
-        return self.tail.source.record
-
-    @property
     def position_columns(self) -> list[str]:
-        return [self.record.partition, self.record.offset]
-
-    def partitions(self) -> list[int]:
-        chosen = self.selection.partitions
-        return [number for number in self.tail.plan.ranges if chosen is None or number in chosen]
+        return [self.selection.record.partition, self.selection.record.offset]
 
     def selected_files(self) -> list[DataFile]:
         return self.selection.among(self.stored.files, self.result_state)
 
     def with_files(self, files: Sequence[DataFile]) -> Snapshot:
-        return self.with_stored(self.stored.with_files(files))
-
-    def with_stored(self, stored: StoredFiles) -> Snapshot:
-        return self._replace(stored=stored)
-
-    def with_selection(self, selection: Selection) -> Snapshot:
-        # An empty table gets the names of its record columns from the head or the tail.
-        return self._replace(selection=replace(selection, record=self.record))
-
-    def stored_names(self, columns: TableColumns) -> list[str]:
-        """Leaves out the columns that only a scan has, such as the topic."""
-        return [name for name in columns.names if name in self.result_state.fields.names]
+        return self._replace(stored=self.stored._replace(files=files))
 
     def read_files(self, names: Sequence[str]) -> Iterator[pa.RecordBatch]:
-        """Yields the selected rows of the files, with at least these columns."""
+        """Yields the selected rows of the files, with at least those of these columns that a table can have."""
         state = self.result_state
+        stored_names = [name for name in names if name in state.fields.names]
         # A batch without columns would lose its number of rows.
-        fields = needed_fields(state.fields, [*names, *self.selection.columns] or state.fields.names[:1])
-        stored = self.stored.with_files(self.selected_files())
+        fields = needed_fields(state.fields, [*stored_names, *self.selection.columns] or state.fields.names[:1])
+        files = self.selected_files()
         done = 0
-        total = sum(file.rows for file in stored.files)
-        with closing(status_line.Meter("reading", stored.table.name)) as meter:
-            for rows in stored.read(fields, state):
+        total = sum(file.rows for file in files)
+        with closing(status_line.Meter("reading", self.stored.table.name)) as meter:
+            for rows in self.stored._replace(files=files).read(fields, state):
                 done += len(rows)
                 meter.update(done, total)
                 yield self.selection.apply(rows)
@@ -112,16 +88,40 @@ class Snapshot(NamedTuple):
         """Applies the table's rules to records of the topic. Only hashing a `needed` column requires the secret."""
         rules = self.result_state.reading.rules
         names = [name for name in rows.columns.names if name in needed.names] if rules else []
-        return masked(TableRows(pa.record_batch(rows).select(names)), rules, needed) if names else rows
+        if not names:
+            return rows
+        batch = pa.record_batch(rows).select(names)
+        for name in {VALUE_ERRORS[0], KEY_ERRORS[0]}.intersection(names):
+            # The quoted value may have a removed field.
+            reasons = [reason and without_values(reason) for reason in batch[name].to_pylist()]
+            batch = batch.set_column(names.index(name), name, pa.array(reasons, pa.string()))
+        return masked(TableRows(batch), rules, needed)
+
+    def end_offsets(self) -> Offsets:
+        """Returns the checkpoint at which a next scan continues."""
+        tail = self.tail.plan.end_offsets
+        partitions = self.selection.partitions
+        ends = {at: offset for at, offset in tail.items() if partitions is None or at in partitions}
+        _, end_ms = self.selection.times_ms
+        if end_ms is not None:
+            # The first record at or after the end time can also be in the head or in the files.
+            table_starts = self.stored.state.coverage.first_offsets or {}
+            head_ends = self.head.plan.end_offsets if self.head else Offsets()
+            ends |= {at: offset for at, offset in head_ends.items() if at in ends and offset < table_starts.get(at, 0)}
+            later = self._replace(selection=replace(self.selection, times_ms=(end_ms, None)))
+            for rows in later.read_files(self.position_columns):
+                ends = lowered(ends, *rows.select(self.position_columns).columns)
+        return Offsets(ends, self.result_state.position.topic_id, tail.last_records)
 
     def narrow(self, columns: Sequence[str], where: Where) -> Snapshot:
         """Returns at least these columns and rows."""
-        if any(covers(self.record.key, rule) for rule in self.result_state.reading.rules.paths):
+        record = self.selection.record
+        if any(covers(record.key, rule) for rule in self.result_state.reading.rules.paths):
             # A rule changes the keys, so the topic cannot be searched for those of the table.
             where = where._replace(keys=None)
         # The positions tell where to continue if records move from the topic to the table.
         tail = self.tail.narrow([*dict.fromkeys([*columns, *self.position_columns])], where)
-        if where.newest is not None and self.record.timestamp in self.result_state.fields.names:
+        if where.newest is not None and record.timestamp in self.result_state.fields.names:
             # If the tail has that many rows, it now starts at the oldest of them, and no older row is needed.
             where = where._replace(times=intersect(where.times, (tail.plan.times[0], None)))
         head = self.head.narrow(columns, where) if self.head else None
@@ -137,7 +137,7 @@ class Snapshot(NamedTuple):
                 room = bytes_max
             groups[-1].append(file)
             room -= file.size
-        empty = self.with_files([])._replace(head=None, tail=self.tail.of_partitions())
+        empty = self.with_files([])._replace(head=None, tail=self.tail.narrow([], Where(())))
         heads = [empty._replace(head=part) for part in self.head.by_partition()] if self.head else []
         tails = [empty._replace(tail=part) for part in self.tail.by_partition()]
         return [*heads, *map(empty.with_files, groups), *tails]

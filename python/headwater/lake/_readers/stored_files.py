@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import cached_property
 from posixpath import dirname
@@ -21,6 +22,7 @@ import pyarrow as pa
 
 from headwater._headwater import TableColumns
 from headwater._sources.pushdown import overlap
+from headwater.errors import DataLossError
 from headwater.lake._errors import FileChangedError
 from headwater.lake._formats.detection import open_existing
 from headwater.lake._state.coverage import Flaw
@@ -44,10 +46,6 @@ class TableHandle:
     def table(self) -> Table:
         table, _ = open_existing(self.location, self.catalog, self.storage_options)
         return table
-
-    def reopened(self) -> TableHandle:
-        """Returns a handle that will load the newest version."""
-        return replace(self)
 
     def __reduce__(self) -> tuple[Any, ...]:
         return TableHandle, (self.location, self.catalog, self.storage_options)
@@ -82,8 +80,23 @@ class StoredFiles(NamedTuple):
         assert self.table.state is not None
         return self.table.state.coverage.first_offsets
 
-    def with_files(self, files: Sequence[DataFile]) -> StoredFiles:
-        return self._replace(files=files)
+    def newest(self) -> StoredFiles:
+        """Loads the table again."""
+        return StoredFiles.load(replace(self.handle))
+
+    def check_not_advanced(self) -> None:
+        """Raises a `FileChangedError` if an export has advanced since these files were listed."""
+        if self.newest().state.offsets != self.state.offsets:
+            raise moved_error() from None
+
+    @contextmanager
+    def rechecking_losses(self) -> Iterator[None]:
+        """Replaces a `DataLossError` with a `FileChangedError` if the table may have the records by now."""
+        try:
+            yield
+        except DataLossError:
+            self.check_not_advanced()
+            raise
 
     def with_estimated_first_offsets(self, topic_starts: dict[int, int]) -> StoredFiles:
         """Takes the first offsets from the rows, if an earlier format has not stored them."""
@@ -106,9 +119,8 @@ class StoredFiles(NamedTuple):
         absent = {file.path for file in self.table.storage.missing(needed)}
         if not absent:
             return self
-        newest = self.handle.reopened().table
-        listed = until_no_conflict(newest, newest.files)
-        missing = set(newest.storage.missing([file for file in listed if file.path in absent]))
+        newest = self.newest()
+        missing = set(newest.table.storage.missing([file for file in newest.files if file.path in absent]))
         state = self.state.with_deleted_rows_in(file.folder for file in missing)
         return self._replace(
             state=state, files=[file for file in self.files if file not in missing], missing=[*missing]
@@ -130,14 +142,14 @@ class StoredFiles(NamedTuple):
                     unread = unread[len(rows) :]
                     yield pa.record_batch(rows.renamed(fields))
             except FileNotFoundError:
-                table = self.handle.reopened().table
-                listed = until_no_conflict(table, table.files)
+                newest = self.newest()
+                table = newest.table
                 # A file that is still listed has either been deleted by the user, or has just got its final name.
-                is_deleted = file in listed and table.storage.missing([file])
+                is_deleted = file in newest.files and table.storage.missing([file])
                 if is_deleted or self.order_id is None or table.order_id != self.order_id:
                     message = f"`{file.path}` was deleted or replaced after the scan began"
                     raise FileChangedError(message, hint="scan again") from None
-                parts = deque(_in_files(listed, [_Part(file, unread), *parts]))
+                parts = deque(_in_files(newest.files, [_Part(file, unread), *parts]))
 
     def lowest_values(self, column: str, low_enough: dict[int, int]) -> dict[int, int] | None:
         """Returns the lowest offset or timestamp of each partition with rows; None if the rows cannot show it.
@@ -150,15 +162,18 @@ class StoredFiles(NamedTuple):
             return None
         lowest: dict[int, int] = {}
         batches = self.read(select_columns(state.fields, (partition, column)), state)
-        while any(at not in lowest or lowest[at] > limit for at, limit in low_enough.items()):
-            try:
-                rows = next(batches, None)
-            except FileChangedError:
-                return None
-            if rows is None:
-                break
-            lowest = lowered(lowest, rows[partition], rows[column])
+        try:
+            for rows in batches if low_enough else ():
+                lowest = lowered(lowest, rows[partition], rows[column])
+                if all(at in lowest and lowest[at] <= limit for at, limit in low_enough.items()):
+                    break
+        except FileChangedError:
+            return None
         return lowest
+
+
+def moved_error() -> FileChangedError:
+    return FileChangedError("records have moved from the topic to its table after the scan began", hint="scan again")
 
 
 def lowered(lowest: dict[int, int], partitions: pa.Array, values: pa.Array) -> dict[int, int]:

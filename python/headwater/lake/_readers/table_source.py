@@ -1,45 +1,35 @@
-"""The `Source` of a scan with `lake=`."""
+"""The `Source` of a scan with `lake=`. Its columns are named and ordered as in a scan of the topic alone."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import cached_property
-from typing import Any, NamedTuple
+from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from headwater._arguments.durations import seconds
-from headwater._clients.read_options import ReadOptions
+from headwater._clients.read_options import METADATA, ReadOptions
 from headwater._clients.types import Offsets
-from headwater._headwater import Plan
+from headwater._headwater import Plan, TableColumns, TableRows
 from headwater._runtime.checkpoints import check_on_data_loss
-from headwater._sources.projection import ProjectedSource, Projection
+from headwater._sources.names import ACTION, IS_TOMBSTONE, OPTIONAL_COLUMNS, TOMBSTONE
+from headwater._sources.projection import ProjectedSource, Projection, selected
 from headwater._sources.pushdown import ALL, Where
 from headwater._sources.source import BATCH_ROWS_MAX
 from headwater.errors import MisuseError
-from headwater.lake._readers.checks import check_history, check_scan
-from headwater.lake._readers.columns import ScanColumns
+from headwater.lake._readers.checks import Check, check_history, check_scan
 from headwater.lake._readers.local_files import LocalFiles, local_files
 from headwater.lake._readers.pinning import pin_snapshot
-from headwater.lake._readers.request import Request
-from headwater.lake._readers.rows import count_rows, end_offsets, read_rows
-from headwater.lake._readers.snapshot import Snapshot
+from headwater.lake._readers.snapshot import Snapshot, needed_fields
+from headwater.lake._readers.tail import TailReader
+from headwater.lake._records.inference import ERROR_COLUMNS
 from headwater.lake._records.plans import Plans
 
 
-class _View(NamedTuple):
-    """The options that still matter once the rows are pinned."""
-
-    columns: Sequence[str] | None
-    includes_metadata: bool
-    batch_size: int
-    on_data_loss: str
-
-
-def open_table_source(
-    topic: str, cluster: Any, options: ReadOptions, check: Callable[[Request, Snapshot], None] = check_scan
-) -> TableSource:
+def open_table_source(topic: str, cluster: Any, options: ReadOptions, check: Check = check_scan) -> TableSource:
     """Checks the options. The first use of the result pins its rows, and `check` reports what they lack."""
     if options.sample is not None:
         raise MisuseError("`sample` has no effect with `lake`", arguments={"sample": None, "lake": None})
@@ -51,45 +41,40 @@ def open_table_source(
     plans = Plans(topic, cluster, shared)
     # Creating a plan checks the remaining options.
     plans.bounds()
-
-    def pin() -> Snapshot:
-        request, snapshot = pin_snapshot(plans, options.partitions)
-        check(request, snapshot)
-        return snapshot
-
-    batch_size = options.batch_size or BATCH_ROWS_MAX
-    return TableSource(pin, _View(options.columns, bool(options.include_metadata), batch_size, options.on_data_loss))
+    return TableSource(options, lambda: pin_snapshot(plans, options.partitions, check))
 
 
-def _source_of(snapshot: Snapshot, view: _View, projection: Projection) -> TableSource:
-    return TableSource(lambda: snapshot, view, projection)
+def _pinned_source(options: ReadOptions, snapshot: Snapshot, projection: Projection) -> TableSource:
+    return TableSource(options, lambda: snapshot, projection)
 
 
 class TableSource(ProjectedSource):
-    """Calls `pin` on first use. Without a `projection`, the view chooses the columns."""
+    """Calls `pin` on first use. Without a `projection`, the options choose the columns."""
 
-    def __init__(self, pin: Callable[[], Snapshot], view: _View, projection: Projection | None = None) -> None:
+    def __init__(self, options: ReadOptions, pin: Callable[[], Snapshot], projection: Projection | None = None) -> None:
+        self._options = options
         self._pin = pin
-        self._view = view
         self._given_projection = projection
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _source_of, (self._snapshot, self._view, self.projection)
+        return _pinned_source, (self._options, self._snapshot, self.projection)
 
     @cached_property
     def _snapshot(self) -> Snapshot:
         return self._pin()
 
     @cached_property
-    def _columns(self) -> ScanColumns:
-        return ScanColumns(self._snapshot)
+    def _fields(self) -> TableColumns:
+        return TableColumns(self._snapshot.fields_text)
+
+    @property
+    def _derives_tombstones(self) -> bool:
+        """Whether `__tombstone` follows from `__action`, because the table lacks it."""
+        return ACTION in self._fields.names and TOMBSTONE not in self._fields.names
 
     @cached_property
     def projection(self) -> Projection:
-        return self._given_projection or self._projection(self._view.columns)
-
-    def _projection(self, chosen: Sequence[str] | None) -> Projection:
-        return self._columns.projection(chosen, with_metadata=self._view.includes_metadata)
+        return self._given_projection or self._select(self._options.columns)
 
     @property
     def plan(self) -> Plan:
@@ -97,7 +82,7 @@ class TableSource(ProjectedSource):
 
     @property
     def selection(self) -> Sequence[str] | None:
-        return self._view.columns
+        return self._options.columns
 
     @property
     def lacks_beginning(self) -> bool:
@@ -105,44 +90,104 @@ class TableSource(ProjectedSource):
 
     @property
     def optional_columns(self) -> Sequence[str]:
-        return self._columns.optional()
+        optional = (*OPTIONAL_COLUMNS, self.record.key, self.record.headers)
+        names = [name for name in self._fields.names if name in optional]
+        return [*names, TOMBSTONE] if self._derives_tombstones else names
 
     def pin(self) -> list[int]:
-        return self._snapshot.partitions()
+        chosen = self._snapshot.selection.partitions
+        return [number for number in self.plan.ranges if chosen is None or number in chosen]
 
     def changes(self) -> TableSource:
-        check_history(self._snapshot, self._view.on_data_loss)
-        return _source_of(self._snapshot, self._view, self._projection(None))
+        check_history(self._snapshot, self._options.on_data_loss)
+        return _pinned_source(self._options, self._snapshot, self._select(None))
 
     def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> TableSource:
         projection = self.projection.only(columns)
-        return _source_of(self._snapshot.narrow(self._columns.sources(projection), where), self._view, projection)
+        return _pinned_source(self._options, self._snapshot.narrow(self._sources(projection), where), projection)
 
     def pieces(self, bytes_max: int) -> list[TableSource]:
-        return [_source_of(piece, self._view, self.projection) for piece in self._snapshot.pieces(bytes_max)]
+        return [_pinned_source(self._options, piece, self.projection) for piece in self._snapshot.pieces(bytes_max)]
 
     def batches(self, expected_rows: int | None = None) -> Iterator[pa.RecordBatch]:
-        columns = self._columns
-        size = self._view.batch_size
+        state = self._snapshot.result_state
+        size = self._options.batch_size or BATCH_ROWS_MAX
         # A batch without columns would lose its number of rows.
-        needed = columns.typed(columns.sources(self.projection) or self._snapshot.result_state.fields.names[:1])
-        for batch in read_rows(self._snapshot, needed):
-            rows = columns.projected(batch, self.projection)
-            yield from (rows.slice(first, size) for first in range(0, len(rows), size))
+        needed = needed_fields(self._fields, self._sources(self.projection) or state.fields.names[:1])
+        for rows in self._read(needed):
+            batch = self._projected(pa.record_batch(rows.convert(needed, (state.record.topic, state.topic))))
+            yield from (batch.slice(first, size) for first in range(0, len(batch), size))
 
     def local_files(self) -> LocalFiles | None:
         """Returns the same rows with files in place of the table; None if it is remote, or the rows need conversion."""
         snapshot = self._snapshot
-        columns = self._columns
-        has_nested_columns = self.projection.sources != self.columns
-        found = None if has_nested_columns else local_files(snapshot, columns.typed(columns.sources(self.projection)))
+        if self.projection.sources != self.columns:
+            # The scan selects nested fields.
+            return None
+        found = local_files(snapshot, needed_fields(self._fields, self._sources(self.projection)))
         if not found:
             return None
-        tail = _source_of(snapshot.with_files([]), self._view, self.projection)
-        return LocalFiles(found, snapshot.selection, tail, snapshot.result_state.topic, columns.derives_tombstones)
+        tail = _pinned_source(self._options, snapshot.with_files([]), self.projection)
+        return LocalFiles(found, snapshot.selection, tail, snapshot.result_state.topic, self._derives_tombstones)
 
     def count(self) -> int:
-        return count_rows(self._snapshot)
+        snapshot = self._snapshot
+        with snapshot.stored.rechecking_losses():
+            in_head = snapshot.head.source.count() if snapshot.head else 0
+        if snapshot.selection.columns:
+            in_files = sum(map(len, snapshot.read_files([])))
+        else:
+            in_files = sum(file.rows for file in snapshot.stored.files)
+        tail = self.plan.select([name for name in snapshot.position_columns if name in snapshot.tail.columns])
+        return in_head + in_files + sum(map(len, TailReader(snapshot, tail, TableColumns())))
 
     def end_offsets(self) -> Offsets:
-        return end_offsets(self._snapshot)
+        return self._snapshot.end_offsets()
+
+    def _read(self, needed: TableColumns) -> Iterator[TableRows]:
+        snapshot = self._snapshot
+        with snapshot.stored.rechecking_losses():
+            for rows in snapshot.head.source.batches() if snapshot.head else ():
+                yield snapshot.masked(rows, needed)
+        yield from map(TableRows, snapshot.read_files(needed.names))
+        yield from TailReader(snapshot, self.plan, needed)
+
+    def _select(self, chosen: Sequence[str] | None) -> Projection:
+        """Applies the argument `columns`."""
+        state = self._snapshot.result_state
+        exported = state.reading.columns.chosen
+        schema = pa.schema(self._fields)
+        if self._derives_tombstones:
+            schema = schema.append(pa.field(TOMBSTONE, pa.bool_()))
+        on_request = {ACTION, *(state.reading.original_columns if state.reading.has_fields else ())} - {
+            *(exported or ())
+        }
+        names = [
+            name for name in schema.names if name in (*state.fields.names, *ERROR_COLUMNS) and name not in on_request
+        ]
+        if exported is None:
+            names = [name for name in names if name not in METADATA]
+            # Most libraries need at least one column, also for an empty topic.
+            if self._options.include_metadata or not names:
+                names += [name for name in METADATA if name in schema.names]
+            # A table adds new columns at its end, but a scan has all fields first.
+            order = [*state.record, *OPTIONAL_COLUMNS, *ERROR_COLUMNS]
+            names.sort(key=lambda name: order.index(name) if name in order else -1)
+            inferred = self.plan.value_schema if chosen is None and ACTION in schema.names else None
+            if inferred and inferred.has_tombstones and TOMBSTONE not in names:
+                names.append(TOMBSTONE)
+        return Projection(schema, selected(names, chosen, self.record))
+
+    def _sources(self, projection: Projection) -> list[str]:
+        """Returns the columns that the selected ones are computed from."""
+        names = self._fields.names
+        return [*dict.fromkeys(name if name in names else ACTION for name in projection.sources)]
+
+    def _projected(self, rows: pa.RecordBatch) -> pa.RecordBatch:
+        at = rows.schema.get_field_index(self._snapshot.result_state.record.headers)
+        if at >= 0 and rows[at].null_count:
+            # These rows were exported before the first header.
+            rows = rows.set_column(at, rows.field(at), rows[at].fill_null(pa.scalar([], rows[at].type)))
+        if TOMBSTONE in self.projection.sources and self._derives_tombstones:
+            rows = rows.append_column(TOMBSTONE, pc.equal(rows[ACTION], IS_TOMBSTONE).fill_null(False))
+        return self.projection.apply(rows)

@@ -12,7 +12,6 @@ They have moved, and are not lost. A scan that is being pinned starts again. A `
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -22,12 +21,10 @@ from headwater._headwater import Loss, Plan, TableColumns, TableRows
 from headwater._process import user_warnings
 from headwater._runtime.checkpoints import warn_of_loss
 from headwater.errors import DataLossError
-from headwater.lake._errors import FileChangedError
-from headwater.lake._readers.gaps import Cause, selected_gaps
+from headwater.lake._readers.checks import Cause, selected_gaps
 from headwater.lake._readers.local_files import has_other_values
-from headwater.lake._readers.selection import Ranges
 from headwater.lake._readers.snapshot import Snapshot
-from headwater.lake._readers.stored_files import StoredFiles
+from headwater.lake._readers.stored_files import StoredFiles, moved_error
 from headwater.lake._state.coverage import Flaw
 from headwater.lake._state.state import select_columns
 
@@ -39,10 +36,9 @@ class TailReader:
         self._snapshot = snapshot
         self._plan = plan
         self._needed = needed
-        self._names = snapshot.stored_names(needed)
         # Without these columns, the reader cannot tell which records it has returned.
         self._has_positions = {*snapshot.position_columns} <= {*plan.columns}
-        self._unread = _starting_at(plan.ranges, {})
+        self._unread = {at: (first, end) for at, (first, end) in plan.ranges.items() if first < end}
 
     def __iter__(self) -> Iterator[TableRows]:
         while self._unread:
@@ -74,10 +70,10 @@ class TailReader:
         state = exported.stored.state
         has_skipped = Flaw.SKIPPED_RECORDS in state.coverage.flaws
         if has_skipped and not accepts_loss:
-            raise _moved_error() from None
+            raise moved_error() from None
         offset_count = sum(len(exported.selection.offsets(partition)) for partition in self._unread)
         row_count = 0
-        for rows in exported.read_files(self._names):
+        for rows in exported.read_files(self._needed.names):
             row_count += len(rows)
             yield TableRows(rows)
         if has_skipped and row_count != offset_count:
@@ -92,16 +88,17 @@ class TailReader:
             FileChangedError: the table cannot replace the topic for these records.
         """
         snapshot = self._snapshot
-        newest = StoredFiles.load(snapshot.stored.handle.reopened())
-        ranges = _ending_at(self._unread, newest.state.offsets)
+        newest = snapshot.stored.newest()
+        ends = {at: min(end, newest.state.offsets.get(at, 0)) for at, (_, end) in self._unread.items()}
+        ranges = {at: (first, ends[at]) for at, (first, _) in self._unread.items() if first < ends[at]}
         if not ranges:
             return None
         # The files that the scan has pinned end before its tail.
         pinned = set(snapshot.stored.files)
-        added = newest.with_files([file for file in newest.files if file not in pinned])
-        exported = snapshot.with_stored(added).with_selection(snapshot.selection.with_offsets(ranges))
+        added = newest._replace(files=[file for file in newest.files if file not in pinned])
+        exported = snapshot._replace(stored=added, selection=snapshot.selection.with_offsets(ranges))
         if not (self._has_positions and self._has_same_rows(newest, exported.selection.columns)):
-            raise _moved_error() from None
+            raise moved_error() from None
         return exported
 
     def _has_same_rows(self, newest: StoredFiles, bound_columns: Sequence[str]) -> bool:
@@ -109,44 +106,24 @@ class TailReader:
         snapshot = self._snapshot
         expected = snapshot.result_state
         state = newest.state
-        known_gaps = selected_gaps(snapshot.stored, snapshot.selection)
+        known_gaps = dict(selected_gaps(snapshot.stored, snapshot.selection))
         return (
             not newest.table.gap
             and state.position.topic_id == expected.position.topic_id
             and state.coverage.flaws - {Flaw.SKIPPED_RECORDS} <= expected.coverage.flaws - {Flaw.REPEATED_OFFSETS}
-            and Cause.DELETED_ROWS not in selected_gaps(newest, snapshot.selection).keys() - known_gaps
+            and Cause.DELETED_ROWS not in dict(selected_gaps(newest, snapshot.selection)).keys() - known_gaps
             # A table with a start time leaves out late records.
             and state.reading.rows.times[0] is None
             and (state.reading.rules, state.reading.rows.filter)
             == (expected.reading.rules, expected.reading.rows.filter)
             and state.schema.lost_columns == expected.schema.lost_columns
             and {*bound_columns} <= {*state.fields.names} & {*expected.fields.names}
-            and not has_other_values(select_columns(expected.fields, self._names), state, expected)
+            and not has_other_values(select_columns(expected.fields, self._needed.names), state, expected)
         )
 
     def _advance(self, offsets: Mapping[int, int]) -> None:
-        self._unread = _starting_at(self._unread, offsets)
-
-
-def check_not_advanced(stored: StoredFiles) -> None:
-    """Raises a `FileChangedError` if an export has advanced since `stored` was loaded."""
-    newest = stored.handle.reopened().table.state
-    if newest and newest.offsets != stored.state.offsets:
-        raise _moved_error() from None
-
-
-@contextmanager
-def rechecking_losses(stored: StoredFiles) -> Iterator[None]:
-    """Replaces a `DataLossError` with a `FileChangedError` if the table may have the records by now."""
-    try:
-        yield
-    except DataLossError:
-        check_not_advanced(stored)
-        raise
-
-
-def _moved_error() -> FileChangedError:
-    return FileChangedError("records have moved from the topic to its table after the scan began", hint="scan again")
+        firsts = {at: max(first, offsets.get(at, 0)) for at, (first, _) in self._unread.items()}
+        self._unread = {at: (firsts[at], end) for at, (_, end) in self._unread.items() if firsts[at] < end}
 
 
 def _batches(plan: Plan) -> Iterator[tuple[TableRows | None, Sequence[Loss]]]:
@@ -159,18 +136,6 @@ def _batches(plan: Plan) -> Iterator[tuple[TableRows | None, Sequence[Loss]]]:
         yield rows, losses
         if rows is None:
             return
-
-
-def _starting_at(ranges: Ranges, offsets: Mapping[int, int]) -> Ranges:
-    return _nonempty({key: (max(first, offsets.get(key, 0)), end) for key, (first, end) in ranges.items()})
-
-
-def _ending_at(ranges: Ranges, offsets: Mapping[int, int]) -> Ranges:
-    return _nonempty({key: (first, min(end, offsets.get(key, 0))) for key, (first, end) in ranges.items()})
-
-
-def _nonempty(ranges: Ranges) -> Ranges:
-    return {partition: (first, end) for partition, (first, end) in ranges.items() if first < end}
 
 
 def _end_offsets(rows: TableRows, position_columns: Sequence[str]) -> dict[int, int]:

@@ -57,7 +57,7 @@ def first_misfit(records: ExportPlan, state: State) -> str | None:
     if state.reading.rows.bad_rows is not BadRows.UNDECODABLE:
         return None
     # Without these columns, the decoder itself stops at a bad record.
-    if not (_may_have_misfits(records, state) and {*ERROR_COLUMNS} & {*TableColumns(records).names}):
+    if not (may_have_misfits(records, state) and {*ERROR_COLUMNS} & {*TableColumns(records).names}):
         return None
     if reasons := raw_without_error(TableColumns(records)):
         records = records.select([*(records.selection or ()), *reasons])
@@ -69,7 +69,7 @@ def first_misfit(records: ExportPlan, state: State) -> str | None:
     return None
 
 
-def _may_have_misfits(records: ExportPlan, state: State) -> bool:
+def may_have_misfits(records: ExportPlan, state: State) -> bool:
     # Inference does not look at the fields with chosen types.
     formats = state.reading.formats
     has_chosen_types = formats.value_schema or formats.key_schema or state.schema.declared_types
@@ -93,7 +93,7 @@ def with_export_hints(records: ExportPlan, state: State) -> Iterator[None]:
         # No option helps with a damaged batch. Errors of the current state and of the filter already have their hints.
         if not error.arguments or {"current_state", "filter"} & {*error.arguments}:
             raise
-        suggests_type = is_misfit(error.message) and _may_have_misfits(records, state)
+        suggests_type = is_misfit(error.message) and may_have_misfits(records, state)
         hint = bad_record_hint(error.message, records.inference, state, suggests_type=suggests_type)
         if advice := advice_for_exports(error):
             hint = f"{advice}; otherwise, {hint}"

@@ -6,12 +6,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from headwater._clients.types import Offsets
-from headwater._headwater import ExportPlan, Inference, TableColumns
+from headwater._display import notebook
+from headwater._headwater import ExportPlan, Inference, TableColumns, TableRows
 from headwater._sources.names import ACTION, ALL_FIELDS, DECODED, KEY_ERRORS, SOURCE_TIME, VALUE_ERRORS
 from headwater.lake._messages import quoted
-from headwater.lake._records.plans import Plans, at_time
-from headwater.lake._state.reading import BadRows
-from headwater.lake._state.state import State
+from headwater.lake._records.plans import Plans, at_time, fetching
+from headwater.lake._state.reading import BadRows, Reading
+from headwater.lake._state.state import Position, State
 
 ERROR_COLUMNS = VALUE_ERRORS + KEY_ERRORS
 
@@ -84,6 +85,17 @@ def _default_columns(state: State) -> list[str]:
     if not reading.has_fields:
         return names
     return [ALL_FIELDS, *(name for name in names if name != DECODED.value)]
+
+
+def nearby_rows(plans: Plans, state: State, count: int) -> list[TableRows]:
+    """Reads about `count` records before the offsets of `state`, and as many after them."""
+    held = plans.plan(Reading()).ranges
+    reach = max(count // len(state.offsets), 10)
+    starts = {at: max(offset - reach, held[at][0]) for at, offset in state.offsets.items() if at in held}
+    ends = {at: min(start + 2 * reach, held[at][1]) for at, start in starts.items()}
+    records = next_records(plans, replace(state, position=Position(starts, state.position.topic_id)), ends)
+    with notebook.quiet(), fetching(records):
+        return list(records.batches())
 
 
 def with_ordering_columns(records: ExportPlan, state: State) -> ExportPlan:

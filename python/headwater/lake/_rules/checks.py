@@ -14,7 +14,7 @@ from headwater.lake._messages import listed
 from headwater.lake._rules.names import ARGUMENTS, CHOICE, RAW_COLUMNS, rule_error, similar_names
 from headwater.lake._state.rules import Rules, field_names, field_paths, filtered_field
 from headwater.lake._state.state import State
-from headwater.lake._tables.stored_rows import Readers
+from headwater.lake._tables.stored_rows import count_bad_rows
 from headwater.lake._tables.table import Table
 
 
@@ -51,7 +51,7 @@ def _check_applicable(state: State) -> None:
 def _check_no_stored_bad_rows(table: Table, stored: State) -> None:
     """A table with rules has no raw columns, and these have the only copy of a bad row's values."""
     raw = [name for name in (VALUE_ERRORS[1], KEY_ERRORS[1]) if name in stored.fields.names]
-    if raw and (count := _count_rows_with_any(table, stored, raw)):
+    if raw and (count := sum(count_bad_rows(table, file, stored) for file in table.files())):
         conditions = " or ".join(f"`{name} != null`" for name in raw)
         raise MisuseError(
             f"`drop` and `hash` need a table without `{'` and `'.join(raw)}`, but it has bad rows that would then "
@@ -60,19 +60,6 @@ def _check_no_stored_bad_rows(table: Table, stored: State) -> None:
             f"with `headwater lake erase` and {conditions}",
             arguments=ARGUMENTS | {"retype": None, "value_schema": None},
         )
-
-
-def _count_rows_with_any(table: Table, state: State, names: list[str]) -> int:
-    # Only rules need pyarrow.
-    import pyarrow as pa
-    import pyarrow.compute as pc
-
-    count = 0
-    for file in table.files():
-        with Readers(table) as readers:
-            for rows in readers.fields(file, state, names):
-                count += pc.count(pc.coalesce(*pa.record_batch(rows).columns)).as_py()
-    return count
 
 
 def _check_no_raw_columns(state: State) -> None:

@@ -52,7 +52,7 @@ def is_distinctive(value: bytes) -> bool:
 
 class ValueIndex:
     def __init__(self, values: Iterable[bytes]) -> None:
-        self._values = set(map(_compact, values))
+        self._values = set(map(_compact, values)) - {b""}
         self._short = {value for value in self._values if len(value) < PREFIX_BYTES}
         self._lengths_by_prefix: dict[bytes, set[int]] = {}
         for value in self._values - self._short:

@@ -1,49 +1,81 @@
 """Stops a commit if a field without a rule has the values of a dropped or hashed field.
 
-One distinctive value makes a field a copy, anywhere in a text of the same record; see `contained.py`. Small numbers,
-dates and common words often occur by chance, so they only count if many different ones are in most of its values.
+A *distinctive* value, such as a phone number, makes a field a copy if one text of the same record contains it; see
+`contained.py`. *Short* values, such as small numbers, dates and words, often occur by chance. They only count if most
+values of the field contain one, and that takes many rows to show.
 """
 
 from __future__ import annotations
 
 import json
 import random
-from collections.abc import Callable, Iterator
-from functools import cache
+from collections.abc import Callable, Iterable, Iterator
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from headwater._headwater import TableRows
 from headwater._sources.names import DECODED
-from headwater.lake._rules import contained
-from headwater.lake._rules.contained import ValueIndex, is_distinctive, may_contain
+from headwater.lake._rules.contained import (
+    LENGTH_MIN,
+    MARK,
+    PREFIX_BYTES,
+    SEPARATOR,
+    ValueIndex,
+    is_distinctive,
+    may_contain,
+)
 from headwater.lake._rules.fields import Field, walk
 from headwater.lake._rules.hashes import as_bytes, has_one_spelling, spelling
 from headwater.lake._rules.names import ADDRESS, rule_error
 from headwater.lake._state.rules import Rules, field_names, field_paths
 from headwater.lake._state.state import State
 
-# A field of short values, such as ids, is only a copy if this many distinct ones are repeated.
+# A field is only a copy if it repeats this many different short values,
 _VALUES_MIN = 10
-# A field is only searched for short values if a quarter of a sample of this size has one.
-_SAMPLE_SIZE = 24
+# in over two thirds of a sample of this many of its different values.
+_SAMPLE_SIZE = 75
+# A smaller batch may have too few values, so the records around it are searched too.
+ROWS_MIN = 1000
+
+# Reads about this many records of the topic before the new rows, and as many after them.
+NearbyRows = Callable[[int], Iterable[TableRows]]
 
 
-def check_no_copies(rows: TableRows, state: State) -> None:
+def check_no_copies(batch: pa.RecordBatch, state: State, nearby: NearbyRows | None = None) -> None:
     """Raises a `MisuseError` that asks for a rule for such a field."""
-    rules = state.reading.rules
-    fields = list(walk(pa.record_batch(rows)))
-    # An offset can equal an id, and `checks.py` asks about the key and the headers.
-    stored = field_paths(state.fields) - {*DECODED}
-    remaining = [field for field in fields if field.path in stored and not rules.applies_to(field.path)]
-    removed = _comparable([field for field in fields if rules.removes(field.path)], with_keys=False)
+    removed, remaining = _fields(batch, state)
     # This comes first, because the other errors would quote such a name.
     _check_names(removed, state)
-    _check_addresses(remaining, rules)
+    _check_addresses(remaining, state.reading.rules)
     remaining = _comparable(remaining, with_keys=True)
-    if copy := _first_containing(removed, remaining) or _first_mostly_repeated(removed, remaining):
-        raise rule_error(f"`{copy.path}` repeats a dropped or hashed field of its record")
+    copies = _with_distinctive_values(removed, remaining) or _with_short_values(removed, remaining, _VALUES_MIN)
+    if not copies and nearby and len(batch) < ROWS_MIN and (suspects := _with_short_values(removed, remaining, 1)):
+        for more in in_large_batches(nearby(ROWS_MIN)):
+            removed, remaining = _fields(more, state)
+            copies |= suspects & _with_short_values(removed, _comparable(remaining, with_keys=True), _VALUES_MIN)
+    if copies:
+        raise rule_error(f"`{min(copies)}` repeats a dropped or hashed field of its record")
+
+
+def in_large_batches(batches: Iterable[TableRows]) -> Iterator[pa.RecordBatch]:
+    """Joins batches until each has `ROWS_MIN` rows."""
+    remaining = map(pa.record_batch, filter(None, batches))
+    for first in remaining:
+        joined = [first]
+        while sum(map(len, joined)) < ROWS_MIN and (more := next(remaining, None)):
+            joined.append(more)
+        yield from pa.Table.from_batches(joined).combine_chunks().to_batches()
+
+
+def _fields(batch: pa.RecordBatch, state: State) -> tuple[list[Field], list[Field]]:
+    """Returns the removed fields in comparable form, and the stored fields that have no rule."""
+    rules = state.reading.rules
+    fields = list(walk(batch))
+    # An offset can equal an id, and `checks.py` asks about the key and the headers.
+    stored = field_paths(state.fields) - {*DECODED}
+    removed = _comparable([field for field in fields if rules.removes(field.path)], with_keys=False)
+    return removed, [field for field in fields if field.path in stored and not rules.applies_to(field.path)]
 
 
 def _check_names(removed: list[Field], state: State) -> None:
@@ -94,7 +126,7 @@ def _as_scalars(field: Field, with_keys: bool) -> Field:
         leaves = pa.array([list(_leaves(each, with_keys)) for each in documents], pa.list_(pa.binary()))
         return Field(field.path, leaves.flatten(), field.rows.take(pc.list_parent_indices(leaves)))
     if pa.types.is_floating(type) or pa.types.is_decimal(type):
-        whole = _where(field, pc.equal(pc.trunc(field.values), field.values))
+        whole = field.where(pc.equal(pc.trunc(field.values), field.values))
         return whole._replace(values=pa.array(map(spelling, whole.values.to_pylist()), pa.binary()))
     return field.entries()[0] if with_keys and pa.types.is_map(type) else field
 
@@ -110,79 +142,59 @@ def _leaves(value: object, with_keys: bool) -> Iterator[bytes | None]:
         yield spelling(value)
 
 
-def _where(field: Field, mask: pa.Array) -> Field:
-    return Field(field.path, field.values.filter(mask), field.rows.filter(mask))
-
-
 def _at_least(field: Field, length: int) -> Field:
-    return _where(field, pc.greater_equal(pc.binary_length(field.values), length))
+    return field.where(pc.greater_equal(pc.binary_length(field.values), length))
 
 
 def _maybe_distinctive(field: Field) -> Field:
-    return _at_least(_where(field, pc.match_substring_regex(field.values, contained.MARK)), contained.LENGTH_MIN)
+    return _at_least(field.where(pc.match_substring_regex(field.values, MARK)), LENGTH_MIN)
 
 
-def _first_containing(removed: list[Field], remaining: list[Field]) -> Field | None:
-    """Finds a field in which a text has a distinctive value that is removed from its record."""
-    removed = list(map(_maybe_distinctive, removed))
-    if not (remaining and any(len(field.values) for field in removed)):
-        return None
-    remaining = [_at_least(field, contained.PREFIX_BYTES) for field in remaining]
-    rows, joined, _ = _by_row(remaining)
-    texts_by_row = dict(zip(rows, joined, strict=True))
-    rows, joined, lists = _by_row(removed)
-    for at, row in enumerate(rows):
-        texts = texts_by_row.get(row, b"")
-        # All texts of a row are searched at once. Few rows need the index, and only a hit needs the single fields.
-        if not may_contain(texts, joined[at]):
-            continue
-        index = ValueIndex(filter(is_distinctive, lists[at].as_py()))
-        if index.is_any_in(texts):
-            for field in remaining:
-                if any(map(index.is_any_in, field.values.filter(pc.equal(field.rows, row)).to_pylist())):
-                    return field
-    return None
-
-
-def _by_row(fields: list[Field]) -> tuple[list[int], list[bytes], pa.ChunkedArray]:
-    """Returns the rows that have values, and the values of each: joined with `SEPARATOR`, and as a list."""
+def _by_row(fields: list[Field]) -> dict[int, bytes]:
+    """Returns the values of each row that has any, joined with `SEPARATOR`."""
+    if not fields:
+        return {}
     table = pa.concat_tables(pa.table({"row": field.rows, "value": field.values}) for field in fields)
     grouped = table.group_by("row", use_threads=False).aggregate([("value", "list")])
-    lists = grouped["value_list"]
-    return grouped["row"].to_pylist(), pc.binary_join(lists, pa.scalar(contained.SEPARATOR)).to_pylist(), lists
+    joined = pc.binary_join(grouped["value_list"], pa.scalar(SEPARATOR))
+    return dict(zip(grouped["row"].to_pylist(), joined.to_pylist(), strict=True))
 
 
-def _first_mostly_repeated(removed: list[Field], remaining: list[Field]) -> Field | None:
-    """Finds a field whose values mostly contain a removed one of their record."""
-    removed = [field for field in removed if pc.count_distinct(field.values).as_py() >= _VALUES_MIN]
-    if not removed:
-        return None
-    rows, _, lists = _by_row(removed)
-    positions = {row: at for at, row in enumerate(rows)}
+def _with_distinctive_values(removed: list[Field], remaining: list[Field]) -> set[str]:
+    """Returns the fields that contain a removed distinctive value, in the first row that has such a field."""
+    values_by_row = _by_row(list(map(_maybe_distinctive, removed)))
+    texts_by_row = _by_row([_at_least(field, PREFIX_BYTES) for field in remaining if values_by_row])
+    for row, values in values_by_row.items():
+        texts = texts_by_row.get(row, b"")
+        # All texts of a row are searched at once. Few rows need the index, and only a hit needs the single fields.
+        if not may_contain(texts, values):
+            continue
+        index = ValueIndex(filter(is_distinctive, values.split(SEPARATOR)))
+        in_row = (field.where(pc.equal(field.rows, row)) for field in remaining) if index.is_any_in(texts) else ()
+        if paths := {field.path for field in in_row if any(map(index.is_any_in, field.values.to_pylist()))}:
+            return paths
+    return set()
 
-    @cache
-    def index_of(row: int) -> ValueIndex:
-        return ValueIndex(lists[positions[row]].as_py() if row in positions else ())
 
-    return next((field for field in remaining if _is_copy(field, index_of)), None)
+def _with_short_values(removed: list[Field], remaining: list[Field], values_min: int) -> set[str]:
+    """Returns the fields whose values mostly contain a removed one of their record."""
+    values_by_row = _by_row([field for field in removed if pc.count_distinct(field.values).as_py() >= values_min])
+    return {field.path for field in remaining if values_by_row and len(_repeated(field, values_by_row)) >= values_min}
 
 
-def _is_copy(field: Field, index_of: Callable[[int], ValueIndex]) -> bool:
-    """Short values occur by chance, so over two thirds of the field's distinct values must have one."""
+def _repeated(field: Field, values_by_row: dict[int, bytes]) -> set[bytes]:
+    """Returns the removed values that a sample of the field contains; none if a third of the sample has none."""
     distinct = pa.table({"row": field.rows, "value": field.values}).group_by("value", use_threads=False)
     firsts = distinct.aggregate([("row", "min")])
-    if len(firsts) < _VALUES_MIN:
-        return False
-    sample = firsts.take(random.Random(0).sample(range(len(firsts)), min(len(firsts), _SAMPLE_SIZE))).to_pylist()
-    if 4 * sum(index_of(each["row_min"]).is_any_in(each["value"]) for each in sample) < len(sample):
-        return False
+    sample = (
+        firsts.take(random.Random(0).sample(range(len(firsts)), _SAMPLE_SIZE)) if len(firsts) > _SAMPLE_SIZE else firsts
+    )
     found: set[bytes] = set()
-    hits: set[bytes] = set()
-    misses: set[bytes] = set()
-    for row, text in zip(field.rows.to_pylist(), field.values.to_pylist(), strict=True):
-        values = set(index_of(row).found_in(text))
+    misses = 0
+    for each in sample.to_pylist():
+        values = set(ValueIndex(values_by_row.get(each["row_min"], b"").split(SEPARATOR)).found_in(each["value"]))
         found |= values
-        (hits if values else misses).add(text)
-        if 2 * len(misses) >= len(firsts):
-            return False
-    return len(found) >= _VALUES_MIN and len(hits) > 2 * len(misses)
+        misses += not values
+        if 3 * misses >= len(sample):
+            return set()
+    return found

@@ -26,6 +26,9 @@ class Field(NamedTuple):
         texts = self.values.storage if isinstance(self.values, pa.ExtensionArray) else self.values
         return texts if texts.type in (pa.string(), pa.large_string()) else None
 
+    def where(self, mask: pa.Array) -> Field:
+        return Field(self.path, self.values.filter(mask), self.rows.filter(mask))
+
     def entries(self) -> tuple[Field, Field]:
         """Returns the keys and the values of a map."""
         type = self.values.type

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any
 
@@ -11,7 +10,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from headwater._headwater import TableColumns
-from headwater.errors import CorruptRecordError
 from headwater.lake._rules.options import digest, given_secret
 from headwater.lake._state.rules import Rules, field_paths
 
@@ -20,43 +18,26 @@ _PLACEHOLDER = "__debezium_unavailable_value"
 _TEXT_TYPES = (pa.string(), pa.large_string(), pa.binary(), pa.large_binary())
 
 
-@dataclass(frozen=True)
-class HashedField:
-    path: str
-    # Whether its column has a list of hashes instead of one.
-    is_list: bool
-
-    @property
-    def problem(self) -> str:
-        """Describes a value that has no hash."""
-        kinds = "text, integers, booleans, dates or bytes"
-        return f"cannot hash `{self.path}`, which must have {'a list of ' if self.is_list else ''}{kinds}"
-
-    def is_unhashable(self, array: pa.Array) -> pa.Array:
-        return pc.and_(array.is_valid(), self._spelled(array).is_null())
-
-    def hashed(self, array: pa.Array, rules: Rules) -> pa.Array:
-        texts = self._spelled(array)
-        if texts.null_count > array.null_count:
-            hint = "leave out this column, or run an export with `dead_letters`"
-            raise CorruptRecordError(f"a record is bad: {self.problem}", hint=hint, arguments={"dead_letters": None})
-        if self.is_list:
-            return pa.ListArray.from_arrays(texts.offsets, _digests(texts.values, rules), mask=texts.is_null())
-        return _digests(texts, rules)
-
-    def _spelled(self, array: pa.Array) -> pa.Array:
-        """Returns the bytes to hash for each value, or a list of them. A value that has no hash becomes null."""
-        if self.is_list:
-            return pa.array(map(_list_spelling, _python_values(array)), pa.list_(pa.binary()))
-        if has_one_spelling(array.type):
-            return as_bytes(array)
-        return pa.array(map(spelling, _python_values(array)), pa.binary())
-
-
-def hashed_fields(found: TableColumns, rules: Rules, stored: TableColumns) -> dict[str, HashedField]:
-    """Returns the hashed fields among `found`. The first values of each decide whether it is a list."""
+def hashed_fields(found: TableColumns, rules: Rules, stored: TableColumns) -> dict[str, bool]:
+    """Returns whether each hashed field among `found` has lists of hashes. Its first values decide that."""
     lists = field_paths(stored, of_types=("array",)) | (field_paths(found, of_types=("array",)) - field_paths(stored))
-    return {path: HashedField(path, path in lists) for path in field_paths(found) if rules.hashes(path)}
+    return {path: path in lists for path in field_paths(found) if rules.hashes(path)}
+
+
+def hashed(array: pa.Array, rules: Rules, *, is_list: bool) -> pa.Array:
+    texts = spelled(array, is_list=is_list)
+    if is_list:
+        return pa.ListArray.from_arrays(texts.offsets, _digests(texts.values, rules), mask=texts.is_null())
+    return _digests(texts, rules)
+
+
+def spelled(array: pa.Array, *, is_list: bool) -> pa.Array:
+    """Returns the bytes to hash for each value, or a list of them. A value that has no hash becomes null."""
+    if is_list:
+        return pa.array(map(_list_spelling, _python_values(array)), pa.list_(pa.binary()))
+    if has_one_spelling(array.type):
+        return as_bytes(array)
+    return pa.array(map(spelling, _python_values(array)), pa.binary())
 
 
 def has_one_spelling(type: pa.DataType) -> bool:

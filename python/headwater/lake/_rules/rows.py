@@ -1,33 +1,112 @@
-"""The order in which the steps check and change rows."""
+"""Checks that the rules can be applied to rows.
+
+A record is bad if it has a value that cannot be hashed, or a *private key*: a JSON key that is an email address, or
+that names a dropped or hashed field inside a map or a text, where no rule reaches it.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
-from headwater._headwater import TableRows
-from headwater.lake._rules import bad_rows, copies, masking
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from headwater._headwater import TableColumns, TableRows
+from headwater._sources.names import DECODED, VALUE_ERRORS
+from headwater.errors import CorruptRecordError
+from headwater.lake._rules.copies import NearbyRows, check_no_copies, in_large_batches
+from headwater.lake._rules.fields import Field, walk
+from headwater.lake._rules.hashes import hashed_fields, spelled
+from headwater.lake._rules.names import ADDRESS, ARGUMENTS, new_addresses, rule_error, similar_names, unreachable_error
+from headwater.lake._state.rules import Rules, field_paths
 from headwater.lake._state.state import State
 from headwater.lake._tables.stored_rows import Readers
 from headwater.lake._tables.table import Table
 
 
-def apply_rules(rows: TableRows, state: State, without_bad: Callable[[TableRows], TableRows] | None) -> TableRows:
-    """Returns what a table may store of new rows. A bad row is an error, unless `without_bad` takes it out."""
+def checked_rows(
+    rows: TableRows, state: State, nearby: NearbyRows, without_bad: Callable[[TableRows], TableRows] | None = None
+) -> TableRows:
+    """Returns the new rows that may be masked. A bad record is an error, unless `without_bad` takes it out."""
+    batch = pa.record_batch(rows)
+    reasons = _reasons(batch, state)
     if without_bad:
-        rows = without_bad(bad_rows.with_bad_rows_marked(rows, state))
-    else:
-        bad_rows.check_no_bad_rows(rows, state)
-    if not rows:
-        return rows
-    copies.check_no_copies(rows, state)
-    return masking.masked(rows, state.reading.rules, state.fields)
+        rows = without_bad(_with_errors(batch, reasons) if reasons else rows)
+        batch = pa.record_batch(rows)
+    elif reasons:
+        row = min(reasons)
+        place = f"{state.topic}-{batch[DECODED.partition][row]}: the record at offset {batch[DECODED.offset][row]}"
+        hint = "`dead_letters` sends such records to a topic; otherwise add the field to `drop`"
+        raise CorruptRecordError(f"{place} is bad: {reasons[row]}", hint=hint, arguments=ARGUMENTS)
+    if rows:
+        _check_reachable(batch, state.reading.rules)
+        check_no_copies(batch, state, nearby)
+    return rows
 
 
 def check_stored_rows(table: Table, before: State, after: State) -> None:
     """Raises a `MisuseError` if the stored rows would keep a value that a new rule removes."""
-    for file in table.files():
-        with Readers(table) as readers:
-            for rows in readers.fields(file, before):
-                masking.check_reachable(rows, after.reading.rules)
-                copies.check_no_copies(rows, after)
-                bad_rows.check_no_stored_keys(rows, after)
+    with Readers(table) as readers:
+        for batch in in_large_batches(rows for file in table.files() for rows in readers.fields(file, before)):
+            _check_reachable(batch, after.reading.rules)
+            check_no_copies(batch, after)
+            if reasons := _reasons(batch, after):
+                raise rule_error(f"in a stored row, {reasons[min(reasons)]}", "add that field to `drop` or to `keep`")
+
+
+def _check_reachable(batch: pa.RecordBatch, rules: Rules) -> None:
+    """Stops if a rule names a field inside a value without columns. The type of an empty field is only a guess."""
+    opaque = field_paths(TableColumns(batch.schema), of_types=("string", "binary", "variant", "map"))
+    entered = {path for path in opaque if rules.removes_part_of(path) and not rules.removes(path)}
+    for path, values, _ in walk(batch) if entered else ():
+        if path in entered and any(values.to_pylist()):
+            raise unreachable_error(path)
+
+
+def _with_errors(batch: pa.RecordBatch, reasons: dict[int, str]) -> TableRows:
+    errors = pa.array(map(reasons.get, range(len(batch))), pa.string())
+    column = VALUE_ERRORS[0]
+    if column in batch.column_names:
+        errors = pc.coalesce(batch[column], errors)
+        batch = batch.drop_columns([column])
+    return TableRows(batch.append_column(column, errors))
+
+
+def _reasons(batch: pa.RecordBatch, state: State) -> dict[int, str]:
+    """Returns the reason of each bad row. It quotes neither a value nor a private key."""
+    return {row: reason for rows, reason in _problems(batch, state) for row in rows.to_pylist()}
+
+
+def _problems(batch: pa.RecordBatch, state: State) -> Iterator[tuple[pa.Array, str]]:
+    rules = state.reading.rules
+    found = TableColumns(batch.schema)
+    is_list = hashed_fields(found, rules, state.fields)
+    addresses = new_addresses(rules, found, state.fields)
+    private = f"(?:{similar_names(rules)}|{ADDRESS.pattern})"
+    for field in walk(batch, skips_inside=lambda path: rules.removes(path) or path in addresses):
+        path, values, rows = field
+        if path in is_list:
+            has_no_hash = pc.and_(values.is_valid(), spelled(values, is_list=is_list[path]).is_null())
+            kinds = f"{'a list of ' if is_list[path] else ''}text, integers, booleans, dates or bytes"
+            yield rows.filter(has_no_hash), f"cannot hash `{path}`, which must have {kinds}"
+        elif path in addresses:
+            yield rows.filter(values.is_valid()), _private_key(".".join(addresses[path][:-1]))
+        elif not rules.applies_to(path):
+            yield _rows_with_key(field, private), _private_key(path)
+
+
+def _private_key(path: str) -> str:
+    place = f"`{path}`, which is not in `keep`," if path else "it"
+    return f"{place} has a key that is an email address, or the name of a dropped or hashed field"
+
+
+def _rows_with_key(field: Field, key_pattern: str) -> pa.Array:
+    """Finds a key in a map, or in text that has JSON."""
+    if pa.types.is_map(field.values.type):
+        field, _ = field.entries()
+        pattern = f"^{key_pattern}$"
+    else:
+        # Matches `"email":`, `'email':`, and `\"email\":` in JSON that is nested in a string.
+        pattern = rf"""["']{key_pattern}\\*["']\s*:"""
+    texts = field.texts
+    return field.rows.filter(pc.match_substring_regex(texts, pattern)) if texts else field.rows[:0]

@@ -7,19 +7,27 @@ from dataclasses import replace
 
 from headwater._headwater import Inference, TableColumns
 from headwater._process.extras import require
+from headwater.errors import MisuseError
 from headwater.lake._rules.names import new_addresses
-from headwater.lake._state.rules import Rules, field_names
+from headwater.lake._state.rules import Rules, field_names, field_paths
 from headwater.lake._state.state import State, types_by_name
 
 
 def columns_after_rules(columns: TableColumns, rules: Rules, stored: TableColumns | None = None) -> TableColumns:
     """Drops and hashes columns for a table that has the `stored` fields, by default the same columns."""
-    if not rules:
+    if not (rules and columns.names):
         return columns
+    stored = stored or columns
+    objects = field_paths(columns, of_types=("struct", "map")) - field_paths(stored)
+    if path := min(filter(rules.hashes, objects), default=None):
+        hint = f"hash its fields, as in `{path}.FIELD`, or drop it"
+        raise MisuseError(
+            f"cannot hash `{path}`, because it has objects, whose keys would stay", hint=hint, arguments={"hash": None}
+        )
     require("pyarrow", "lake")
-    from headwater.lake._rules.masking import masked_columns
+    from headwater.lake._rules.masking import masked, no_rows
 
-    return masked_columns(columns, rules, stored or columns)
+    return masked(no_rows(columns), rules, stored).columns
 
 
 def without_fields(state: State, paths: Collection[tuple[str, ...]]) -> State:
