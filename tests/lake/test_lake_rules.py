@@ -479,6 +479,7 @@ def test_short_copies_are_also_found_in_small_files(directory: Lake) -> None:
         directory.export(drop="customer")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("bad_rows", [None, "column"])
 @pytest.mark.parametrize(
     ("later", "problem"),

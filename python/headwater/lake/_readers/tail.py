@@ -107,19 +107,25 @@ class TailReader:
         expected = snapshot.result_state
         state = newest.state
         known_gaps = dict(selected_gaps(snapshot.stored, snapshot.selection))
-        return (
-            not newest.table.gap
-            and state.position.topic_id == expected.position.topic_id
-            and state.coverage.flaws - {Flaw.SKIPPED_RECORDS} <= expected.coverage.flaws - {Flaw.REPEATED_OFFSETS}
-            and Cause.DELETED_ROWS not in dict(selected_gaps(newest, snapshot.selection)).keys() - known_gaps
+        new_gaps = dict(selected_gaps(newest, snapshot.selection)).keys() - known_gaps
+        new_flaws = state.coverage.flaws - (expected.coverage.flaws - {Flaw.REPEATED_OFFSETS})
+        has_all_records = (
+            state.position.topic_id == expected.position.topic_id
+            and not newest.table.gap
+            and Cause.DELETED_ROWS not in new_gaps
+            # `_read_table` deals with skipped records.
+            and new_flaws <= {Flaw.SKIPPED_RECORDS}
+            and state.reading.rows.filter == expected.reading.rows.filter
             # A table with a start time leaves out late records.
             and state.reading.rows.times[0] is None
-            and (state.reading.rules, state.reading.rows.filter)
-            == (expected.reading.rules, expected.reading.rows.filter)
+        )
+        has_same_values = (
+            state.reading.rules == expected.reading.rules
             and state.schema.lost_columns == expected.schema.lost_columns
             and {*bound_columns} <= {*state.fields.names} & {*expected.fields.names}
             and not has_other_values(select_columns(expected.fields, self._needed.names), state, expected)
         )
+        return has_all_records and has_same_values
 
     def _advance(self, offsets: Mapping[int, int]) -> None:
         firsts = {at: max(first, offsets.get(at, 0)) for at, (first, _) in self._unread.items()}
