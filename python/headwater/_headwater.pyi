@@ -70,6 +70,7 @@ __all__ = [
     "Record",
     "RecordFields",
     "RecordMetadata",
+    "RecordQueues",
     "Retyping",
     "RowDecoder",
     "RowGroups",
@@ -86,6 +87,7 @@ __all__ = [
     "accept_losses",
     "bytes_by_partition",
     "canonical_keys",
+    "column_of_fields",
     "connection_settings",
     "consumer_settings",
     "deliver_at_exit",
@@ -102,9 +104,11 @@ __all__ = [
     "is_bucket_url",
     "is_held_code",
     "is_linux",
+    "json_objects",
     "key_columns",
     "key_frames",
     "key_partitions",
+    "last_places",
     "last_rows",
     "local_time_zone",
     "manifest_file",
@@ -112,6 +116,7 @@ __all__ = [
     "merge_records",
     "mirror_status",
     "never_wait_for_own_records",
+    "next_columns",
     "order_changes",
     "partition_bounds",
     "pinned",
@@ -124,8 +129,10 @@ __all__ = [
     "selected_records",
     "selected_topics",
     "set_stop_check",
+    "sha256_prefixes",
     "span_of_records",
     "sql_type_of_text",
+    "sqlite_fingerprints",
     "start_backup",
     "start_backup_check",
     "start_backup_description",
@@ -1847,6 +1854,29 @@ def partition_bounds(
 def escape_formulas(csv: bytes) -> bytes:
     """Returns whole rows of CSV with an apostrophe before each text that a spreadsheet would run. Internal."""
 
+def column_of_fields(rows: list[dict[str, Any]], name: str) -> tuple[list[Any], set[type]]:
+    """Returns the value of a field in each row, or None, and the types of these values. Internal."""
+
+def next_columns(rows: Iterator[tuple[Any, ...]], count_max: int, length_max: int) -> list[list[Any]]:
+    """Returns the columns of the next rows, until their text and bytes are longer than `length_max`. Internal."""
+
+def sha256_prefixes(parts: Sequence[tuple[list[str], int]]) -> list[bytes]:
+    """Hashes the texts of each column, and joins that many bytes of the hashes in each row. Internal."""
+
+def sqlite_fingerprints(increasing: list[Any], key: Sequence[list[Any]], columns: Sequence[list[Any]]) -> list[bytes]:
+    """Returns the fingerprint of each row, as `connect/_sql/fingerprint.py` describes it. Internal."""
+
+def json_objects(columns: Sequence[tuple[str, list[Any]]], dumps: Callable[[Any], str]) -> list[str]:
+    """Returns each row as compact JSON. `dumps` encodes all but text, numbers and constants. Internal."""
+
+def last_places(
+    names: list[str], records: list[Record], source_ms: list[int | None], ops: list[str | None]
+) -> tuple[list[str], list[str], int, bool]:
+    """Returns the sorted names of the keys of some changes, and the `Place` of the last change of each as JSON.
+
+    Also returns how many of these are deletions, and whether a key is in several partitions. Internal.
+    """
+
 def sql_type_of_text(text: str) -> str:
     """Returns PostgreSQL's type for a string of plain JSON. Internal."""
 
@@ -1887,10 +1917,39 @@ class RowDecoder:
     @staticmethod
     def has_schema_id(record: Record) -> bool:
         """Returns whether the value names a schema of a registry."""
-    def value(self, record: Record, warn: Callable[[str], None]) -> _DecodedRow | str | None:
-        """The attributes of a `Row` after `record`, or the reason why the value is bad, or None if it is null."""
-    def key(self, record: Record, warn: Callable[[str], None]) -> _DecodedRow | str | None:
+    def value(self, record: Record, warn: Callable[[str], None]) -> tuple[_DecodedRow, int] | str | None:
+        """The attributes of a `Row` after `record`, or the reason why the value is bad, or None if it is null.
+
+        The number is about the memory of the row if the value was compressed, and else 0.
+        """
+    def key(self, record: Record, warn: Callable[[str], None]) -> tuple[_DecodedRow, int] | str | None:
         """The same for the key."""
+    def values(
+        self, records: list[Record], warn: Callable[[str], None], inflated_bytes_max: int
+    ) -> tuple[list[list[Any]], list[int], list[int]]:
+        """A list for each of these attributes, the indexes of null and bad values, and of records with headers.
+
+        Null and bad values have empty rows. The lists end early once the compressed values have reached the limit.
+        """
+    def other_keys(
+        self, records: list[Record], columns: Sequence[tuple[str, list[Any]]], warn: Callable[[str], None]
+    ) -> list[int]:
+        """The indexes of the keys that are not null, and do not have the same text as the values of these columns."""
+
+@final
+class RecordQueues:
+    """A queue of records for each partition, from which a sink takes them by timestamp. Internal."""
+
+    def __new__(cls) -> Self: ...
+    def stop_at(self, goals: dict[int, int]) -> None:
+        """Sets an offset for each partition, before which `take` returns once."""
+    def add(self, records: list[Record]) -> None: ...
+    def first_offset(self, partition: int) -> int | None: ...
+    def take(self, batch: list[Record], count_max: int, bytes_max: int) -> tuple[int | None, int]:
+        """Moves records until a queue is empty or at its goal, `batch` has `count_max`, or `bytes_max` have moved.
+
+        Returns the partition of the last record, or None if there was none, and the bytes that have moved.
+        """
 
 @final
 class TableColumns:

@@ -346,7 +346,7 @@ def test_moved_keys_and_truncations_follow_the_times(
     pipeline: Pipeline, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
     monkeypatch.setattr("headwater.streams._operators.inputs.PROGRESS_OFFSETS", 7)
-    monkeypatch.setattr("headwater.connect._runner.merge.BATCH_RECORDS_MAX", 9)
+    monkeypatch.setattr("headwater.connect.SqlSink._batch_records_max", 9)
     draw = random.Random(seed)
     table = {}
     time = 1000

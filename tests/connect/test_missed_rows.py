@@ -221,7 +221,7 @@ def test_a_cached_sequence_is_reported(pg):
 
 
 def test_proper_changes_raise_no_alarm(sql, monkeypatch):
-    monkeypatch.setattr(polling, "BATCH_RECORDS_MAX", 3)
+    monkeypatch.setattr(polling, "BATCH_ROWS_MAX", 3)
     sql("create table t (id text primary key, at int, n int)")
     poll = Polls(sql)
     draw = random.Random(40)

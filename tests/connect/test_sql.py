@@ -16,7 +16,7 @@ from support.waiting import until
 
 def test_rows_with_equal_values_are_read_once(pipeline, sql, monkeypatch):
     """confluentinc/kafka-connect-jdbc#1093."""
-    monkeypatch.setattr(_sql_source, "BATCH_RECORDS_MAX", 5)
+    monkeypatch.setattr(_sql_source, "BATCH_ROWS_MAX", 5)
     monkeypatch.setattr(_sql_source, "TIES_MAX", 3)
     sql("create table t (id int primary key, at int); insert into t values (99, null), (50, 10)")
     sql(f"insert into t values {', '.join(f'({number}, 9)' for number in range(12))}")
@@ -199,6 +199,7 @@ def test_the_sink_asks_for_the_format_of_avro(pipeline, tmp_path):
 @pytest.mark.parametrize("ties_max", [3, 100])
 def test_a_full_batch_among_rows_that_are_read_again(sql, monkeypatch, ties_max):
     monkeypatch.setattr(_sql_source, "BATCH_BYTES_MAX", 1)
+    monkeypatch.setattr("headwater.connect._sql.database._PART_ROWS_MAX", 1)
     monkeypatch.setattr(_sql_source, "TIES_MAX", ties_max)
     sql("create table t (id int primary key, at int default 0)")
     source = SqlSource(url=sql.url, table="t", increasing="at", topic="t")

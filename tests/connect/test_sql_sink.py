@@ -17,7 +17,7 @@ from support.pipelines import Pipeline, SqliteFile
 from support.server import QUICK_GROUPS
 from support.waiting import until
 
-BATCH = "headwater.connect._runner.merge.BATCH_RECORDS_MAX"
+BATCH = "headwater.connect.SqlSink._batch_records_max"
 
 
 @pytest.fixture

@@ -123,6 +123,14 @@ class Batch(NamedTuple):
     commit: bool = True
 
 
+class Parsed(NamedTuple):
+    """What a sink has made of the first records of a batch: `items` for the good `records`, and errors for others."""
+
+    records: Sequence[Record]
+    items: Sequence[Any]
+    bad: list[tuple[Record, BadRecordError]]
+
+
 class Context(NamedTuple):
     """What a connector knows about its pipeline.
 
@@ -256,8 +264,9 @@ class Sink(Connector, ABC):
             for it. The sink never reads them, and a failed commit is only a warning.
     """
 
-    # The size of what `parse` has made of compressed records, since the runner has last reset it.
+    # The size of what `parse` has made of the compressed records of a batch.
     _inflated_bytes = 0
+    _batch_records_max = BATCH_RECORDS_MAX
 
     topic: str
     start: Position = "earliest"
@@ -274,6 +283,24 @@ class Sink(Connector, ABC):
     def parse(self, record: Record) -> Any:
         """Converts a record for `write`, or raises `BadRecordError`. By default, returns the record."""
         return record
+
+    def _parse_batch(self, records: list[Record], inflated_bytes_max: int) -> Parsed:
+        """Parses at least the first record. Stops early if compressed records become too large for one batch."""
+        good = []
+        items = []
+        bad = []
+        self._inflated_bytes = 0
+        for record in records:
+            try:
+                items.append(self.parse(record))
+                good.append(record)
+            except BadRecordError as error:
+                bad.append((record, error))
+                if self.dead_letters is None:
+                    break
+            if self._inflated_bytes >= inflated_bytes_max:
+                break
+        return Parsed(good, items, bad)
 
     @abstractmethod
     def write(self, records: Sequence[Any], position: Mapping[str, Any]) -> None:

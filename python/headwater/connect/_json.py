@@ -5,13 +5,14 @@ from __future__ import annotations
 import base64
 import json
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping
 from contextlib import suppress
 from datetime import date, time
 from decimal import Decimal
 from typing import Any
 
 from headwater._dataframes.variants import loads
+from headwater._headwater import json_objects
 
 __all__ = ["document", "dumps", "loads", "objects", "to_bytes"]
 
@@ -31,29 +32,20 @@ def _finite(value: Any) -> Any:
 
 
 _encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_text).encode
-_encode_lines = json.JSONEncoder(separators=("\n", ":"), ensure_ascii=False, allow_nan=False, default=_text).encode
 _encode_plain = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode
 
 
-def dumps(value: Any, encode: Callable[[Any], str] = _encode) -> str:
+def dumps(value: Any) -> str:
     """Encodes bytes as base64, times as ISO 8601, and decimals, NaN and infinities as text."""
     try:
-        return encode(value)
+        return _encode(value)
     except ValueError:
-        return encode(_finite(value))
+        return _encode(_finite(value))
 
 
-def objects(columns: Mapping[str, Sequence[Any]]) -> list[str]:
-    """Returns what `dumps` gives for each row. There must be a row and a column."""
-    members = ",".join(dumps(name).replace("%", "%%") + ":%s" for name in columns)
-    return list(map(f"{{{members}}}".__mod__, zip(*map(_encoded, columns.values()), strict=True)))
-
-
-def _encoded(values: Sequence[Any]) -> list[str]:
-    """Encodes plain values in one call, because each call costs as much as twenty of them."""
-    # JSON escapes the line breaks in text, so further lines can only come from nested values.
-    lines = dumps(values, _encode_lines)[1:-1].split("\n")
-    return lines if len(lines) == len(values) else list(map(dumps, values))
+def objects(columns: Mapping[str, list[Any]]) -> list[str]:
+    """Returns what `dumps` gives for each row. There must be a column."""
+    return json_objects(list(columns.items()), dumps)
 
 
 def document(value: Any) -> str:

@@ -12,10 +12,6 @@ from headwater._headwater import Consumer, Record, RowDecoder
 from headwater.connect._connector import BadRecordError, Sink
 
 Format = Literal["auto", "json", "avro", "protobuf", "json-schema"]
-# The first bytes of the framings that can be compressed: AWS Glue's, and Avro's container files.
-_COMPRESSED = (b"\3\5", b"Obj\1")
-# About the memory of a Python object and the reference to it.
-_VALUE_BYTES = 50
 
 
 @dataclass(slots=True)
@@ -92,9 +88,8 @@ class RowSink(Sink, ABC):
             return Row(record, fields={}, types={}, op="d")
         if isinstance(decoded, str):
             raise BadRecordError(f"cannot read the value: {decoded}", hint=self._format_hint(record))
-        if (record.value or b"").startswith(_COMPRESSED):
-            self._inflated_bytes += _size(decoded[0])
-        return Row(record, *decoded)
+        self._inflated_bytes += decoded[1]
+        return Row(record, *decoded[0])
 
     def parse_key(self, record: Record) -> Row:
         """Decodes the key, or raises `BadRecordError`. A single value, such as a text, is one field named ""."""
@@ -103,22 +98,11 @@ class RowSink(Sink, ABC):
             return Row(record, fields={}, types={})
         if isinstance(decoded, str):
             raise BadRecordError(f"cannot read the key: {decoded}")
-        if (record.key or b"").startswith(_COMPRESSED):
-            self._inflated_bytes += _size(decoded[0])
-        return Row(record, *decoded)
+        self._inflated_bytes += decoded[1]
+        return Row(record, *decoded[0])
 
     def _format_hint(self, record: Record) -> str | None:
         """Replaces the usual advice to set `dead_letters` if that would divert the whole topic."""
         if self.value_format == "json" and self._decoder.has_schema_id(record):
             return 'set `value_format = "auto"`'
         return None
-
-
-def _size(value: object) -> int:
-    if isinstance(value, dict):
-        return _VALUE_BYTES + sum(len(name) + _size(each) for name, each in value.items())
-    if isinstance(value, list):
-        return _VALUE_BYTES + sum(map(_size, value))
-    if isinstance(value, str | bytes):
-        return _VALUE_BYTES + len(value)
-    return _VALUE_BYTES

@@ -17,6 +17,7 @@ mod backups;
 mod broker;
 mod call;
 mod cli;
+mod connectors;
 mod consumer;
 mod convert;
 mod copies;
@@ -54,6 +55,16 @@ mod _headwater {
     use super::call::{Operation, Wakeups};
     #[pymodule_export]
     use super::cli::run_cli;
+    #[pymodule_export]
+    use super::connectors::columns::{column_of_fields, next_columns};
+    #[pymodule_export]
+    use super::connectors::fingerprints::{sha256_prefixes, sqlite_fingerprints};
+    #[pymodule_export]
+    use super::connectors::places::last_places;
+    #[pymodule_export]
+    use super::connectors::queues::RecordQueues;
+    #[pymodule_export]
+    use super::connectors::spelling::json_objects;
     #[pymodule_export]
     use super::consumer::Consumer;
     #[pymodule_export]

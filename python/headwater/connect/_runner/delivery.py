@@ -138,10 +138,10 @@ class _Delivery:
         if has_changed:
             # Store the offsets at once, because "earliest" and "latest" would mean other offsets after a restart.
             self._origin = {"cluster": self._cluster_id, "topic": sink.topic, "topic id": resumed.topic_id}
-            self._write([], {str(partition): offset for partition, offset in resumed.items()})
+            self._write([], [], {str(partition): offset for partition, offset in resumed.items()})
         self._note_stored()
         with waiting(CLUSTER):
-            self._merge = Merge(worker.cluster.admin, self._consumer, self._history)
+            self._merge = Merge(worker.cluster.admin, self._consumer, self._history, sink._batch_records_max)
         return has_changed
 
     def _note_stored(self) -> None:
@@ -166,28 +166,27 @@ class _Delivery:
         self._sink.on_caught_up()
         self._worker.end_round(0 if is_following else POLL_SECONDS)
 
-    def _deliver(self, records: Sequence[Record], offsets: dict[str, int]) -> None:
-        """Writes one batch, or several if compressed records have become too large for one."""
-        sink = self._sink
-        parsed: list[tuple[Record, Any]] = []
-        sink._inflated_bytes = 0
-        for at, record in enumerate(records):
-            if sink._inflated_bytes >= BATCH_BYTES_MAX:
-                passed = {str(each.partition): each.offset + 1 for each in records[:at]}
-                self._write(parsed, self._offsets | passed)
-                parsed = []
-                sink._inflated_bytes = 0
-            try:
-                parsed.append((record, sink.parse(record)))
-            except BadRecordError as error:
+    def _deliver(self, records: list[Record], offsets: dict[str, int]) -> None:
+        """Writes one batch, or several if it is too large once it is parsed."""
+        while True:
+            parsed = self._sink._parse_batch(records, BATCH_BYTES_MAX)
+            for record, error in parsed.bad:
                 self._reject(record, error)
-        self._write(parsed, offsets)
+            count = len(parsed.records) + len(parsed.bad)
+            if count == len(records):
+                self._write(parsed.records, parsed.items, offsets)
+                return
+            self._write(parsed.records, parsed.items, self._offsets_after(records[:count]))
+            records = records[count:]
+
+    def _offsets_after(self, records: Sequence[Record]) -> dict[str, int]:
+        return self._offsets | {str(record.partition): record.offset + 1 for record in records}
 
     def _reject(self, record: Record, error: BadRecordError) -> None:
         origin = record.topic, record.partition, record.offset
         self._output.reject(BadRecord(*origin, record.key, record.value, record.headers, error.message), error.hint)
 
-    def _write(self, parsed: list[tuple[Record, Any]], offsets: dict[str, int]) -> None:
+    def _write(self, records: Sequence[Record], items: Sequence[Any], offsets: dict[str, int]) -> None:
         sleep(0)
         # Dead letters are committed before the position moves past them.
         self._output.commit()
@@ -197,19 +196,19 @@ class _Delivery:
                 lasts[partition] = last
         position = {"format": POSITION_FORMAT, "origin": self._origin, "offsets": offsets, "last records": lasts}
         try:
-            if parsed or self._sink_stores_position:
-                self._sink.write([item for _, item in parsed], position)
+            if records or self._sink_stores_position:
+                # The sink gets a copy, because it may change its list.
+                self._sink.write(items[:], position)
         except BadRecordError as error:
-            if not parsed:
+            if not records:
                 raise
             # The error does not name its record, so write the halves separately until only that record is left.
-            half = (len(parsed) + 1) // 2
-            if len(parsed) == 1:
-                self._reject(parsed[0][0], error)
+            half = (len(records) + 1) // 2
+            if len(records) == 1:
+                self._reject(records[0], error)
             else:
-                middle = {str(record.partition): record.offset + 1 for record, _ in parsed[:half]}
-                self._write(parsed[:half], self._offsets | middle)
-            self._write(parsed[half:], offsets)
+                self._write(records[:half], items[:half], self._offsets_after(records[:half]))
+            self._write(records[half:], items[half:], offsets)
             return
         if not self._sink_stores_position:
             self._output.send((), position)
@@ -217,4 +216,4 @@ class _Delivery:
         self._offsets = offsets
         self._note_stored()
         self._last_records = lasts
-        self._worker.progress(len(parsed))
+        self._worker.progress(len(records))

@@ -6,14 +6,12 @@ any order could then see an old record of a key after a new one.
 
 from __future__ import annotations
 
-import heapq
-from collections import defaultdict, deque
 from collections.abc import Collection, Iterator
 
-from headwater._headwater import Admin, Consumer, Record
+from headwater._headwater import Admin, Consumer, Record, RecordQueues
 from headwater._runtime.waits import sleep, waiting
 from headwater._sources.resuming import History
-from headwater.connect._connector import BATCH_BYTES_MAX, BATCH_RECORDS_MAX
+from headwater.connect._connector import BATCH_BYTES_MAX
 from headwater.connect._runner.topics import CLUSTER
 
 POLL_SECONDS = 0.2
@@ -23,15 +21,14 @@ _POLL_RECORDS_MIN = 50
 class Merge:
     """Holds at most one poll for each partition of a consumer. Create a new one after `assign` or `seek`."""
 
-    def __init__(self, admin: Admin, consumer: Consumer, history: History) -> None:
+    def __init__(self, admin: Admin, consumer: Consumer, history: History, records_max: int) -> None:
+        self._records_max = records_max
         self._admin = admin
         self._consumer = consumer
         self._history = history
         self._partitions = {each.partition: each for each in consumer.assignment()}
         self._polled = {number: consumer.position(each) for number, each in self._partitions.items()}
-        self._queues: dict[int, deque[Record]] = defaultdict(deque)
-        # A heap with the timestamp of the first record of each queue, and its partition.
-        self._heads: list[tuple[int, int]] = []
+        self._queues = RecordQueues()
 
     def offsets(self) -> dict[str, int]:
         """Returns the position after the batches so far."""
@@ -43,20 +40,21 @@ class Merge:
         behind = {number for number, end in goal.items() if self._next(number) < end}
         if not behind:
             if may_wait:
-                self._poll([number for number in goal if not self._queues[number]])
+                self._poll([number for number in goal if self._is_empty(number)])
             # The poll may have passed the markers of transactions.
             yield []
             return
         # The ends of partitions are not read at the same instant. So read them again, to include every record that
         # was written before one in `goal`.
         ends = self._ends() if len(goal) > 1 else goal
+        self._queues.stop_at(goal)
         batch: list[Record] = []
         size = 0
         empty = list(goal)
         while behind:
             if empty:
                 # The next record is only known once each partition that has more records has some in its queue.
-                empty = [each for each in empty if not self._queues[each] and self._next(each) < ends[each]]
+                empty = [each for each in empty if self._is_empty(each) and self._next(each) < ends[each]]
             if empty:
                 if not self._poll(empty):
                     yield batch
@@ -65,31 +63,25 @@ class Merge:
                     self._await(empty)
                 behind = {number for number in behind if self._next(number) < goal[number]}
                 continue
-            number = self._heads[0][1]
-            queue = self._queues[number]
-            record = queue.popleft()
-            batch.append(record)
-            size += len(record.value or b"") + len(record.key or b"")
-            for name, value in record.headers:
-                size += len(name) + len(value or b"")
-            if queue:
-                heapq.heapreplace(self._heads, (queue[0].timestamp, number))
-                offset = queue[0].offset
-            else:
-                heapq.heappop(self._heads)
+            number, taken_bytes = self._queues.take(batch, self._records_max, BATCH_BYTES_MAX - size)
+            assert number is not None
+            size += taken_bytes
+            if self._is_empty(number):
                 empty = [number]
-                offset = self._polled[number]
-            if offset >= goal[number]:
+            if self._next(number) >= goal[number]:
                 behind.discard(number)
-            if len(batch) >= BATCH_RECORDS_MAX or size >= BATCH_BYTES_MAX:
+            if len(batch) >= self._records_max or size >= BATCH_BYTES_MAX:
                 yield batch
                 batch = []
                 size = 0
         yield batch
 
     def _next(self, number: int) -> int:
-        queue = self._queues[number]
-        return queue[0].offset if queue else self._polled[number]
+        offset = self._queues.first_offset(number)
+        return self._polled[number] if offset is None else offset
+
+    def _is_empty(self, number: int) -> bool:
+        return self._queues.first_offset(number) is None
 
     def _ends(self) -> dict[int, int]:
         """Returns the high watermarks, because a transaction is committed shortly before it becomes readable."""
@@ -107,14 +99,10 @@ class Merge:
         """Polls only these partitions. Returns whether one of them has advanced."""
         self._consumer.pause([each for number, each in self._partitions.items() if number not in numbers])
         self._consumer.resume([self._partitions[number] for number in numbers])
-        share = max(BATCH_RECORDS_MAX // len(self._partitions), _POLL_RECORDS_MIN)
+        share = max(self._records_max // len(self._partitions), _POLL_RECORDS_MIN)
         records = self._consumer.poll(max_records=share, timeout=POLL_SECONDS)
         self._history.after_poll()
-        for record in records:
-            queue = self._queues[record.partition]
-            if not queue:
-                heapq.heappush(self._heads, (record.timestamp, record.partition))
-            queue.append(record)
+        self._queues.add(records)
         before = self._polled
         self._polled = before | {at.partition: to.offset for at, to in self._consumer.positions().items()}
         return self._polled != before

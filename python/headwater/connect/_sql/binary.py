@@ -32,6 +32,10 @@ def mark_binary(row: str, names: list[str]) -> str:
     return marked
 
 
+def has_binary(rows: list[str]) -> bool:
+    return _MarkedRow in set(map(type, rows))
+
+
 def binary_headers(row: str) -> list[tuple[str, str]] | None:
     return [(_HEADER, dumps(row.names))] if isinstance(row, _MarkedRow) else None
 

@@ -19,34 +19,38 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from contextlib import closing
 from dataclasses import dataclass, field
 from decimal import Decimal
-from operator import length_hint
+from itertools import chain, groupby
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, unquote
 
+from headwater._headwater import next_columns, sha256_prefixes, sqlite_fingerprints
 from headwater._process.extras import require
 from headwater._runtime.redaction import rewritten
 from headwater._runtime.waits import sleep, wait_while, waiting
-from headwater.connect import _rows
 from headwater.connect._connector import BATCH_BYTES_MAX, Connector
 from headwater.connect._json import document, dumps, loads, objects
 from headwater.connect._sql import fingerprint
+from headwater.connect._sql.batch import Column, Rows
 from headwater.connect._sql.binary import mark_binary
 from headwater.errors import ConfigError
 
 Row = dict[str, Any]
-SelectedRow = tuple[str, str, Sequence[Any], bytes]
-Selected = Generator[SelectedRow, None, None]
-_Values = TypeVar("_Values", bound=Sequence[Any])
 
 # Stands for a parameter in SQL. Unlike `?` and `%s`, it cannot occur in a name.
 MARK = "\0"
 POSITIONS = "headwater_positions"
+# Each transaction of a sink writes the pages of the indexes again. Larger batches would miss the processor's caches.
+BATCH_ROWS_MAX = 25_000
 _SQLITE = "sqlite:///"
 _LOCK_SECONDS_MAX = 10
 # SQLite cannot be interrupted while it waits for a lock, so it waits in short steps.
 _BUSY_SECONDS = 0.5
-_FETCH_ROWS_MAX = 500
+_FETCH_ROWS_MAX = 2000
+_PART_ROWS_MAX = 500
+_CACHE_KIB_MAX = 64 << 10
+# SQLite takes twice as long with one row in each statement, and gains nothing from more values than these.
+_STATEMENT_VALUES_MAX = 500
 _DOCUMENTS = ("json", "jsonb")
 # SQLite stores text in a column with this type. For `json` alone, it would turn the document `1.0` into 1.
 _SQLITE_DOCUMENT = "json text"
@@ -68,6 +72,25 @@ _SESSION = (
 # Starts a query in which `tree` is a table and its partitions, which can have their own constraints and triggers.
 _WITH_TREE = f"""with root(id) as (select to_regclass({MARK})),
     tree as (select id from root union select relid from root, pg_partition_tree(id))"""
+
+
+class Selection(NamedTuple):
+    """Some consecutive rows of a query.
+
+    Attributes:
+        texts: each row as JSON.
+        keys: the key of each row as JSON.
+        order: the increasing column and the columns of the key, with values that work as parameters.
+        fingerprints: empty unless they were asked for.
+    """
+
+    texts: list[str]
+    keys: list[str]
+    order: list[list[Any]]
+    fingerprints: list[bytes]
+
+
+Selected = Generator[Selection, None, None]
 
 
 def quote(*names: str) -> str:
@@ -204,8 +227,10 @@ class Database(ABC):
         return []
 
     @abstractmethod
-    def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> Selected:
-        """Yields each row and its key as JSON, its values of `order` as they work in parameters, and its fingerprint.
+    def select(
+        self, table: str, order: Sequence[str], rest: str, *parameters: Any, has_audit: bool = False
+    ) -> Selected:
+        """Yields the rows in parts that are small beside a batch, with their fingerprints if `has_audit` is set.
 
         `order` is the increasing column and the key. Close the generator soon.
         """
@@ -219,13 +244,21 @@ class Database(ABC):
     def first(self, table: str, order: Sequence[str], rest: str = "", *parameters: Any) -> list[Any]:
         """Returns the values of `order` in the first row; nothing if there is no row."""
         found: list[Any] = []
-        for _, _, values, _ in self.select(table, order, f"{rest} limit 1", *parameters):
-            found += values
+        for selection in self.select(table, order, f"{rest} limit 1", *parameters):
+            found += [value for (value,) in selection.order]
         return found
 
     @abstractmethod
-    def for_rows(self, before: str, types: Mapping[str, str], rows: Sequence[_rows.Row], after: str) -> int:
+    def for_rows(self, before: str, types: Mapping[str, str], rows: Rows, after: str) -> int:
         """Runs a statement that has a query for `rows` between `before` and `after`; returns the changed rows."""
+
+    @abstractmethod
+    def for_texts(self, before: str, columns: Sequence[list[str]], after: str) -> int:
+        """Like `for_rows`, for unnamed columns of text."""
+
+    @abstractmethod
+    def item(self, array: str, index: int) -> str:
+        """Returns SQL for an item of a JSON array of numbers in text. It must be neither the first nor the last."""
 
     @abstractmethod
     def rejects_data(self, error: Exception) -> bool:
@@ -243,7 +276,7 @@ class Database(ABC):
     def holds_numbers(self, kind: str) -> bool:
         """Returns whether a column of this type converts text to numbers."""
 
-    def has_too_large(self, values: Sequence[object]) -> bool:
+    def has_too_large(self, column: Column) -> bool:
         """Returns whether a value is a number that no column of numbers can hold."""
         return False
 
@@ -278,6 +311,8 @@ class Sqlite(Database):
         self.execute("pragma fullfsync = on")
         # A batch stays in memory until its commit, so that only `begin` and `commit` wait for locks.
         self.execute("pragma cache_spill = off")
+        # Changed pages would fill the default cache of 2 MB, and all others would be read again for each row.
+        self.execute(f"pragma cache_size = -{_CACHE_KIB_MAX}")
         # Rows can arrive before their parents. This is the default, except in some builds of SQLite.
         self.execute("pragma foreign_keys = off")
 
@@ -320,12 +355,14 @@ class Sqlite(Database):
         found = self.execute(sql, table, table, table, table)
         return [(name, json.loads(columns), bool(has_generator)) for name, columns, has_generator in found]
 
-    def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> Selected:
+    def select(
+        self, table: str, order: Sequence[str], rest: str, *parameters: Any, has_audit: bool = False
+    ) -> Selected:
         flags = [name for name, kind in self.columns(table).items() if kind.lower() in ("bool", "boolean")]
         with closing(self.execute(f"select * from {quote_table(table)} {rest}", *parameters)) as cursor:
             names = [column[0] for column in cursor.description]
-            for rows in _chunks(cursor):
-                yield from _selected_in_sqlite(rows, names, order, flags)
+            for columns in _in_columns(cursor):
+                yield _selected_in_sqlite(dict(zip(names, columns, strict=True)), order, flags, has_audit)
 
     def fingerprints(
         self, table: str, order: Sequence[str], test: str, rest: str, *parameters: Any
@@ -333,14 +370,34 @@ class Sqlite(Database):
         sql = f"select {quote(*order)}, *, {test} from {quote_table(table)} {rest}"
         count = len(order)
         with closing(self.execute(sql, *parameters)) as cursor:
-            yield from ((fingerprint.of_row(row[:count], row[count:-1]), bool(row[-1])) for row in cursor)
+            for *columns, passes in _in_columns(cursor):
+                found = sqlite_fingerprints(columns[0], columns[1:count], columns[count:])
+                yield from zip(found, map(bool, passes), strict=True)
 
-    def for_rows(self, before: str, types: Mapping[str, str], rows: Sequence[_rows.Row], after: str) -> int:
-        # `where` keeps the parser from reading `on conflict` as part of a join.
-        selected = ", ".join(f"? as {quote(name)}" for name in types)
-        query = f"select {selected} where true"
+    def for_rows(self, before: str, types: Mapping[str, str], rows: Rows, after: str) -> int:
+        # With `+`, a value is converted to the type of the column that it is compared with.
+        selected = ", ".join(f"+column{number} as {quote(name)}" for number, name in enumerate(types, 1))
         columns = [_column_for_sqlite(rows, name, kind) for name, kind in types.items()]
-        return int(self.connection.executemany(f"{before} {query} {after}", zip(*columns, strict=True)).rowcount)
+        return self._for_values(f"{before} select {selected}", columns, after)
+
+    def for_texts(self, before: str, columns: Sequence[list[str]], after: str) -> int:
+        return self._for_values(f"{before} select *", columns, after)
+
+    def _for_values(self, select: str, columns: Sequence[list[Any]], after: str) -> int:
+        width = len(columns)
+        values = [None] * (width * len(columns[0]))
+        for at, column in enumerate(columns):
+            values[at::width] = column
+        step = max(_STATEMENT_VALUES_MAX // width, 1) * width
+        changed = 0
+        for length, parts in groupby((values[at : at + step] for at in range(0, len(values), step)), len):
+            rows = ", ".join([f"({', '.join('?' * width)})"] * (length // width))
+            # `where` keeps the parser from reading `on conflict` as part of a join.
+            changed += self.connection.executemany(f"{select} from (values {rows}) where true {after}", parts).rowcount
+        return changed
+
+    def item(self, array: str, index: int) -> str:
+        return f"json_extract({array}, '$[{index}]')"
 
     def rejects_data(self, error: Exception) -> bool:
         return isinstance(error, sqlite3.IntegrityError | sqlite3.DataError | OverflowError | UnicodeError)
@@ -353,17 +410,15 @@ class Sqlite(Database):
         # These are SQLite's rules of type affinity.
         return "int" in kind.lower() or not re.search("char|clob|text|blob|^$", kind.lower())
 
-    def has_too_large(self, values: Sequence[object]) -> bool:
-        kinds = set(map(type, values))
-        decimals = [str(value) for value in values if type(value) is Decimal] if Decimal in kinds else []
+    def has_too_large(self, column: Column) -> bool:
+        decimals = list(map(str, column.of_class(Decimal)))
         if any(math.isinf(float(text)) for text in decimals):
             return True
-        integers = [value for value in values if type(value) is int] if int in kinds else []
-        integers += [int(text) for text in decimals if text.lstrip("-").isdigit()]
+        integers = column.of_class(int) + [int(text) for text in decimals if text.lstrip("-").isdigit()]
         return bool(integers) and not -(2**63) <= min(integers) <= max(integers) < 2**63
 
     def stored_number(self, text: str) -> str:
-        if self.has_too_large([Decimal(text)]):
+        if self.has_too_large(Column([Decimal(text)], {Decimal})):
             raise OverflowError(f"the number {text[:50]} is too large for SQLite")
         return text if text.lstrip("-").isdigit() else repr(float(text)).removesuffix(".0")
 
@@ -372,34 +427,26 @@ class Sqlite(Database):
         return "text" if kind == "decimal" and is_key else _SQLITE_TYPES.get(kind, "text")
 
 
-def _chunks(cursor: Iterable[_Values]) -> Iterator[list[_Values]]:
-    """Yields the rows in lists that are small beside a batch. `fetchmany` could only limit their number."""
-    rows = []
-    size = 0
-    for row in cursor:
-        rows.append(row)
-        size += sum(map(length_hint, row))
-        if len(rows) == _FETCH_ROWS_MAX or size > BATCH_BYTES_MAX // 16:
-            yield rows
-            rows = []
-            size = 0
-    if rows:
-        yield rows
+def _in_columns(rows: Iterable[tuple[Any, ...]]) -> Iterator[list[list[Any]]]:
+    """Yields the columns of parts that are small beside a batch. `fetchmany` could only limit the number of rows."""
+    rows = iter(rows)
+    while columns := next_columns(rows, _PART_ROWS_MAX, BATCH_BYTES_MAX // 16):
+        yield columns
 
 
-def _keys(columns: Mapping[str, Sequence[Any]], count: int) -> list[str]:
+def _keys(columns: Mapping[str, list[Any]], count: int) -> list[str]:
     return objects(columns) if columns else ["{}"] * count
 
 
 def _selected_in_sqlite(
-    rows: list[tuple[Any, ...]], names: list[str], order: Sequence[str], flags: list[str]
-) -> Iterator[SelectedRow]:
-    """Converts rows a column at a time. `flags` are the boolean columns."""
-    columns: dict[str, Sequence[Any]] = dict(zip(names, zip(*rows, strict=True), strict=True))
+    columns: dict[str, list[Any]], order: Sequence[str], flags: list[str], has_audit: bool
+) -> Selection:
+    """`flags` are the boolean columns."""
     blobs = {name: values for name, values in columns.items() if bytes in set(map(type, values))}
     if blobs.keys() & order:
         raise ConfigError("`increasing` and `key` cannot be BLOB columns")
-    places = list(zip(*(columns[name] for name in order), strict=True))
+    places = [columns[name] for name in order]
+    fingerprints = sqlite_fingerprints(places[0], places[1:], list(columns.values())) if has_audit else []
     for name in columns.keys() & flags:
         columns[name] = [bool(value) if value in (0, 1) else value for value in columns[name]]
     texts = objects(columns)
@@ -408,20 +455,21 @@ def _selected_in_sqlite(
             mark_binary(text, [name for name, values in blobs.items() if type(values[at]) is bytes])
             for at, text in enumerate(texts)
         ]
-    keys = _keys({name: columns[name] for name in order[1:]}, len(rows))
-    return zip(texts, keys, places, map(fingerprint.of_row, places, rows), strict=True)
+    return Selection(texts, _keys({name: columns[name] for name in order[1:]}, len(texts)), places, fingerprints)
 
 
-def _column_for_sqlite(rows: Sequence[_rows.Row], name: str, kind: str) -> list[Any]:
+def _column_for_sqlite(rows: Rows, name: str, kind: str) -> list[Any]:
     """Returns the values of a field as parameters. Most columns need no conversion, which their types show."""
+    column = rows.column(name)
+    values = column.values
     if kind == _SQLITE_DOCUMENT:
-        return [_document(row.fields.get(name), row.types.get(name)) for row in rows]
-    values = [row.fields.get(name) for row in rows]
+        return [_document(value, types.get(name)) for value, types in zip(values, rows.types, strict=True)]
     is_text = bool(re.search("char|clob|text", kind.lower()))
-    found = set(map(type, values)) - {type(None), int, str, bytes}
+    found = column.classes - {type(None), int, str, bytes}
     if not is_text:
         found.discard(bool)
-        if float in found and not any(map(math.isnan, [value for value in values if type(value) is float])):
+        # One NaN makes the sum NaN.
+        if not math.isnan(sum(column.of_class(float))):
             found.discard(float)
     return [_for_sqlite(value, is_text) for value in values] if found else values
 
@@ -534,7 +582,9 @@ class Postgres(Database):
             and attrelid = indrelid and attnum = number order by place"""
         return [name for (name,) in self.execute(sql, quote_table(table))]
 
-    def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> Selected:
+    def select(
+        self, table: str, order: Sequence[str], rest: str, *parameters: Any, has_audit: bool = False
+    ) -> Selected:
         columns = self.columns(table)
         binary = [name for name, kind in columns.items() if kind == "bytea"]
         # Scans and jobs read bytes as base64, not in the hexadecimal form of PostgreSQL.
@@ -545,56 +595,75 @@ class Postgres(Database):
             as_json = f"(select row_to_json(r.*) from (select {fields}) r)"
         key_values = [f"coalesce(to_json({encoded.get(name, quote(name))})::text, 'null')" for name in order[1:]]
         places = [f"{quote(name)}::text" for name in order]
-        selected = ", ".join([f"{as_json}::text", _fingerprint_sql(order), *key_values, *places])
-        with closing(self._selected(selected, table, rest, *parameters)) as found:
-            for rows in _chunks(found):
-                texts, hashes, *others = zip(*rows, strict=True)
-                key = {name: loads(f"[{','.join(values)}]") for name, values in zip(order[1:], others, strict=False)}
-                yield from zip(
-                    [mark_binary(text, binary) for text in texts] if binary else texts,
+        parts = fingerprint.parts_in_postgres(quote(order[0]), quote(*order[1:])) if has_audit else []
+        # The increasing column is often the key, and the server would compute equal expressions twice.
+        texts = list(dict.fromkeys([f"{as_json}::text", *key_values, *places, *(text for text, _ in parts)]))
+        with closing(self._selected(texts, table, rest, *parameters)) as fetches:
+            for values in chain.from_iterable(map(_in_columns, fetches)):
+                found = dict(zip(texts, values, strict=True))
+                rows = values[0]
+                key = {
+                    name: loads(f"[{','.join(found[text])}]") for name, text in zip(order[1:], key_values, strict=True)
+                }
+                yield Selection(
+                    [mark_binary(row, binary) for row in rows] if binary else rows,
                     _keys(key, len(rows)),
-                    zip(*others[len(key_values) :], strict=True),
-                    map(bytes.fromhex, hashes),
-                    strict=True,
+                    [found[text] for text in places],
+                    sha256_prefixes([(found[text], length) for text, length in parts]),
                 )
 
     def fingerprints(
         self, table: str, order: Sequence[str], test: str, rest: str, *parameters: Any
     ) -> Generator[tuple[bytes, bool], None, None]:
-        with closing(self._selected(f"{_fingerprint_sql(order)}, ({test})::text", table, rest, *parameters)) as rows:
-            yield from ((bytes.fromhex(text), passes == "true") for text, passes in rows)
+        texts = [fingerprint.in_postgres(quote(order[0]), quote(*order[1:])), f"({test})::text"]
+        with closing(self._selected(texts, table, rest, *parameters)) as fetches:
+            yield from ((bytes.fromhex(text), passes == "true") for text, passes in chain.from_iterable(fetches))
 
-    def _selected(self, texts: str, table: str, rest: str, *parameters: Any) -> Generator[list[Any], None, None]:
-        """Yields these expressions for each row, which they can call `t`."""
-        sql = f"select array[{texts}] from (select * from {quote_table(table)} {rest}) t"
+    def _selected(self, texts: list[str], table: str, rest: str, *parameters: Any) -> Generator[list[Any], None, None]:
+        """Yields lists of rows with these expressions, which can call a row of the table `t`."""
+        sql = f"select {', '.join(texts)} from (select * from {quote_table(table)} {rest}) t"
         self.execute("begin")
         try:
-            yield from self.arrays(sql, *parameters)
+            yield from self._fetches(sql, len(texts), *parameters)
         finally:
             if not self.connection.closed:
                 self.execute("rollback")
 
     def arrays(self, query: str, *parameters: Any) -> Iterator[list[Any]]:
-        """Yields the one column of a query, and holds at most `BATCH_BYTES_MAX` and a row. Needs a transaction.
+        """Yields the one column of a query. Needs a transaction."""
+        return (texts for rows in self._fetches(query, 1, *parameters) for (texts,) in rows)
+
+    def _fetches(self, query: str, width: int, *parameters: Any) -> Iterator[list[Any]]:
+        """Yields lists of at most `BATCH_BYTES_MAX` and a row. The first of the `width` columns must not be null.
 
         A cursor can only fetch by count, so each large row is followed by nulls in proportion to its size. Choosing the
         count from earlier rows would fail where large rows follow small ones.
         """
+        names = [f"c{number}" for number in range(width)]
+        size = " + ".join(f"coalesce(pg_column_size({name}), 0)" for name in names)
+        filler = f"generate_series(0, ({size}) / {BATCH_BYTES_MAX // _FETCH_ROWS_MAX}) as filler"
         self.execute(
-            f"""set local jit = off; declare arrays no scroll cursor for
-            select case when filler = 0 then texts end from ({query} offset 0) as query(texts),
-            generate_series(0, pg_column_size(texts) / {BATCH_BYTES_MAX // _FETCH_ROWS_MAX}) as filler""",
+            f"""set local jit = off; declare selected no scroll cursor for
+            select {", ".join(f"case when filler = 0 then {name} end" for name in names)}
+            from (select *, {filler} from ({query} offset 0) as query({", ".join(names)})) as filled""",
             *parameters,
         )
-        while rows := self.execute(f"fetch {_FETCH_ROWS_MAX} from arrays").fetchall():
-            yield from (texts for (texts,) in rows if texts is not None)
-        self.execute("close arrays")
+        while rows := self.execute(f"fetch {_FETCH_ROWS_MAX} from selected").fetchall():
+            yield [row for row in rows if row[0] is not None]
+        self.execute("close selected")
 
-    def for_rows(self, before: str, types: Mapping[str, str], rows: Sequence[_rows.Row], after: str) -> int:
+    def for_rows(self, before: str, types: Mapping[str, str], rows: Rows, after: str) -> int:
         selected = ", ".join(f"{quote(name)}::{kind}" for name, kind in types.items())
         defined = ", ".join(f"{quote(name)} {'text' if kind in _DOCUMENTS else kind}" for name, kind in types.items())
         query = f"select {selected} from json_to_recordset({MARK}) as r({defined})"
         return int(self.execute(f"{before} {query} {after}", dumps(_for_postgres(types, rows))).rowcount)
+
+    def for_texts(self, before: str, columns: Sequence[list[str]], after: str) -> int:
+        arrays = ", ".join([f"json_array_elements_text({MARK}::json)"] * len(columns))
+        return int(self.execute(f"{before} select * from rows from ({arrays}) {after}", *map(dumps, columns)).rowcount)
+
+    def item(self, array: str, index: int) -> str:
+        return f"split_part({array}, ',', {index + 1})"
 
     def is_conflict(self, error: Exception) -> bool:
         # The codes are `unique_violation` and `exclusion_violation`.
@@ -619,26 +688,18 @@ class Postgres(Database):
         return set(self.execute(sql))
 
 
-def _fingerprint_sql(order: Sequence[str]) -> str:
-    return fingerprint.in_postgres(quote(order[0]), quote(*order[1:]))
-
-
-def _for_postgres(types: Mapping[str, str], rows: Sequence[_rows.Row]) -> list[Row]:
+def _for_postgres(types: Mapping[str, str], rows: Rows) -> list[Row]:
     """Returns the fields of each row, with text as the values of JSON and binary columns."""
     documents = [name for name, kind in types.items() if kind in _DOCUMENTS]
     binary = [name for name, kind in types.items() if kind.startswith("bytea")]
     if not documents and not binary:
-        return [row.fields for row in rows]
-    converted = []
-    for row in rows:
-        encoded = {name: _hexadecimal(row.fields.get(name)) for name in binary}
-        converted.append(_with_documents(row, documents) | encoded)
-    return converted
-
-
-def _with_documents(row: _rows.Row, names: Sequence[str]) -> Row:
-    """Returns the fields of a row, of which these are JSON text."""
-    return row.fields | {name: _document(row.fields.get(name), row.types.get(name)) for name in names}
+        return rows.fields
+    return [
+        fields
+        | {name: _document(fields.get(name), declared.get(name)) for name in documents}
+        | {name: _hexadecimal(fields.get(name)) for name in binary}
+        for fields, declared in zip(rows.fields, rows.types, strict=True)
+    ]
 
 
 def _document(value: Any, declared: str | None) -> str | None:

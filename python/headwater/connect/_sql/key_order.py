@@ -10,15 +10,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 from decimal import Decimal
 from hashlib import blake2b
-from itertools import starmap
+from itertools import count, repeat, starmap
+from operator import attrgetter, eq
 from typing import Any, NamedTuple
 
+from headwater._headwater import last_places
 from headwater._sources.order import Order, Truncation
 from headwater.connect._json import dumps, loads
 from headwater.connect._rows import Row
+from headwater.connect._sql.batch import Rows
 from headwater.connect._sql.database import MARK, Database, quote_table
 from headwater.connect._sql.state import State
-from headwater.connect._sql.table import Key
 
 # Deleted keys are dropped together when there are this many, because that reads the whole table.
 DELETED_KEYS_MAX = 100_000
@@ -41,38 +43,38 @@ class Place(NamedTuple):
         return [self.time, self.timestamp]
 
 
+def _places(rows: Rows) -> dict[str, list[Any]]:
+    """Returns a column for each field of `Place`."""
+    timestamps = list(map(attrgetter("timestamp"), rows.records))
+    times = timestamps
+    if rows.source_ms.count(None) < len(rows):
+        times = [timestamp if ms is None else ms for ms, timestamp in zip(rows.source_ms, timestamps, strict=True)]
+    partitions = list(map(attrgetter("partition"), rows.records))
+    return dict(zip(Place._fields, (times, timestamps, partitions, list(map(eq, rows.ops, repeat("d")))), strict=True))
+
+
 def place_of(row: Row) -> Place:
-    timestamp = row.record.timestamp
-    return Place(timestamp if row.source_ms is None else row.source_ms, timestamp, row.record.partition, row.op == "d")
+    return Place(*(value for (value,) in _places(Rows.of([row])).values()))
 
 
-def _order_columns(places: Sequence[Place], offsets: Sequence[int | None]) -> dict[str, Sequence[Any]]:
-    """Returns the columns that `Order` needs."""
-    columns: dict[str, Sequence[Any]] = {}
-    for at, name in enumerate(Place._fields):
-        columns[name] = [place[at] for place in places]
-    columns["offset"] = offsets
-    return columns
-
-
-def after_truncations(rows: list[Row], truncations: Sequence[Truncation], order: Order) -> list[Row]:
+def after_truncations(rows: Rows, truncations: Sequence[Truncation], order: Order) -> Rows:
     """Leaves out the changes that these truncations have undone, and the truncations themselves."""
     if not truncations:
         return rows
-    changes = [row for row in rows if row.op != "t"]
-    columns = _order_columns([place_of(row) for row in changes], [row.record.offset for row in changes])
+    changes = rows.without_op("t")
+    columns = _places(changes) | {"offset": [record.offset for record in changes.records]}
     survives = iter(order.survivors(columns, truncations).to_list())
     applied = {each.partition: each.offset for each in truncations}
 
     kept = []
-    for row in rows:
-        if row.op == "t":
+    for at, (op, record) in enumerate(zip(rows.ops, rows.records, strict=True)):
+        if op == "t":
             # Keep a new truncation whatever its times are, because it also deletes by offset.
-            if row.record.offset > applied.get(row.record.partition, -1):
-                kept.append(row)
+            if record.offset > applied.get(record.partition, -1):
+                kept.append(at)
         elif next(survives):
-            kept.append(row)
-    return kept
+            kept.append(at)
+    return rows.take(kept)
 
 
 def _text_of(value: object) -> str:
@@ -86,95 +88,100 @@ def _text_of(value: object) -> str:
     return f"{whole}.{fraction.rstrip('0')}".removesuffix(".")
 
 
-def _name_of(row: Row, columns: Sequence[str]) -> str:
-    text = ascii([_text_of(row.fields[name]) for name in columns])
-    return text if len(text) <= _KEY_LENGTH_MAX else blake2b(text.encode(), digest_size=16).hexdigest()
+def _names(rows: Rows, columns: Sequence[str]) -> list[str]:
+    """Returns the key of each row as `headwater_keys` stores it: `ascii` of the list of its texts, or a digest."""
+    texts = []
+    for name in columns:
+        values, classes = rows.column(name)
+        texts.append(list(map(_text_of, values)) if classes & {float, Decimal} else rows.texts(name))
+    names = list(map(f"[{', '.join(['%a'] * len(columns))}]".__mod__, zip(*texts, strict=True)))
+    if max(map(len, names)) <= _KEY_LENGTH_MAX:
+        return names
+    return [
+        each if len(each) <= _KEY_LENGTH_MAX else blake2b(each.encode(), digest_size=16).hexdigest() for each in names
+    ]
 
 
 class KeyOrder:
-    """Stores the `Place` of the last change of each key.
-
-    For each batch, call `in_order`, and then `store` inside its transaction.
-    """
+    """Stores the `Place` of the last change of each key."""
 
     def __init__(self, database: Database, table: str, pipeline: str) -> None:
         self._database = database
         self._table = table
         self._pipeline = pipeline
         self._ours = f"from {quote_table(table)} where pipeline = {MARK}"
-        self._has_table = False
-        self._batch: dict[str, Place] = {}
-        self._latest_times: list[int] = []
 
-    def in_order(
-        self, batch: list[tuple[Key, Row]], columns: Sequence[str], state: State, order: Order
-    ) -> list[tuple[Key, Row]]:
-        """Returns the changes so that the latest of each key is its last, without those that are already outdated."""
-        self._batch = {}
-        self._latest_times = state.single_partition_times
-        places = [place_of(row) for _, row in batch]
+    def in_order(self, rows: Rows, columns: Sequence[str], state: State, order: Order) -> Rows:
+        """Returns the changes so that the latest of each key is its last, without those that are already outdated.
+
+        Stores their places, so call it inside the transaction that writes them.
+        """
+        if not rows:
+            return rows
         if order.partition_count == 1:
-            self._latest_times = max([self._latest_times, *(place.times for place in places)])
-            return batch
-        names = [_name_of(row, columns) for _, row in batch]
-        stored = self._stored(names)
+            places = _places(rows)
+            latest = list(max(zip(places["time"], places["timestamp"], strict=True)))
+            state.single_partition_times = max(state.single_partition_times, latest)
+            return rows
+        self._database.create(self._table, _COLUMNS)
+        names = _names(rows, columns)
+        keys, texts, deletions, has_moved = last_places(names, rows.records, rows.source_ms, rows.ops)
+        # Offsets order the keys that stay in their partitions, so the stored places are only read if one has moved.
+        if has_moved or state.single_partition_times or not self._store(keys, texts, same_partition=True):
+            indexes = self._sequence(rows, columns, names, state.single_partition_times, order)
+            rows = rows.take(indexes)
+            keys, texts, deletions, _ = last_places(
+                [names[at] for at in indexes], rows.records, rows.source_ms, rows.ops
+            )
+            self._store(keys, texts, same_partition=False)
+        state.deleted_keys += deletions
+        return rows
 
-        records = [row.record for _, row in batch]
+    def _sequence(
+        self, rows: Rows, columns: Sequence[str], names: list[str], latest_times: list[int], order: Order
+    ) -> list[int]:
+        def key_at(at: int) -> tuple[str, ...]:
+            return tuple(str(rows.fields[at][name]) for name in columns)
+
+        places = _places(rows)
+        stored = self._stored(names)
         nulls = [None] * len(stored)
-        keyed = _order_columns([*places, *stored.values()], [*(record.offset for record in records), *nulls])
+        keyed = {name: places[name] + [place[at] for place in stored.values()] for at, name in enumerate(Place._fields)}
+        keyed["offset"] = [*map(attrgetter("offset"), rows.records), *nulls]
         # Number each key by the index of its first change.
         key_numbers: dict[str, int] = {}
-        all_names = [*names, *stored]
-        for index, name in enumerate(all_names):
-            key_numbers.setdefault(name, index)
-        keyed["key"] = [key_numbers[name] for name in all_names]
-        keyed["sent_key"] = [*(record.key or None for record in records), *nulls]
-        if self._latest_times:
-            self._check_new_keys([places[index] for name, index in key_numbers.items() if name not in stored], order)
-
-        indexes = order.sequence(keyed, lambda index: keyed["sent_key"][index] or batch[index][0]).to_list()
-        self._batch = {names[index]: places[index] for index in indexes}
-        return [batch[index] for index in indexes]
-
-    def _check_new_keys(self, first_changes: list[Place], order: Order) -> None:
-        """Warns if a change may be older than a row from the time of one partition, which has no stored `Place`."""
-        if any(place.partition and place.times <= self._latest_times for place in first_changes):
+        keyed["key"] = list(map(key_numbers.setdefault, [*names, *stored], count()))
+        keyed["sent_key"] = [*(record.key or None for record in rows.records), *nulls]
+        # A row from the time of one partition has no stored `Place`.
+        if latest_times and any(
+            places["partition"][at] and [places["time"][at], places["timestamp"][at]] <= latest_times
+            for name, at in key_numbers.items()
+            if name not in stored
+        ):
             order.warn(
                 f"records in the added partitions of `{order.topic}` are not later than all earlier ones; they "
                 "replace the rows from before partitions were added, which other readers of the topic may keep"
             )
+        return order.sequence(keyed, lambda at: keyed["sent_key"][at] or key_at(at)).to_list()
 
     def _stored(self, names: list[str]) -> dict[str, Place]:
-        if not (names and self._exists()):
-            return {}
         sql = f"select key, place {self._ours} and key in (select key from {self._database.pairs})"
         found = self._database.execute(sql, self._pipeline, dumps(dict.fromkeys(names)))
         texts = dict(found.fetchall())
         return dict(zip(texts, starmap(Place, loads(f"[{','.join(texts.values())}]")), strict=True))
 
-    def store(self, state: State) -> None:
-        state.single_partition_times = max(state.single_partition_times, self._latest_times)
-        if not self._batch:
-            return
-        if not self._has_table:
-            self._database.create(self._table, _COLUMNS)
-        places = {
-            name: f"[{place.time},{place.timestamp},{place.partition},{place.is_deletion:d}]"
-            for name, place in self._batch.items()
-        }
-        # `where` keeps the parser of SQLite from reading `on conflict` as part of a join.
-        sql = f"""insert into {quote_table(self._table)} select {MARK}, key, value from {self._database.pairs}
-            where true on conflict (pipeline, key) do update set place = excluded.place"""
-        self._database.execute(sql, self._pipeline, dumps(places))
-        state.deleted_keys += sum(place.is_deletion for place in self._batch.values())
+    def _store(self, names: list[str], texts: list[str], *, same_partition: bool) -> bool:
+        """Stores the places of keys. Returns False if `same_partition` has left one as it was."""
+        database = self._database
+        conflict = "on conflict (pipeline, key) do update set place = excluded.place"
+        if same_partition:
+            at = Place._fields.index("partition")
+            conflict += f" where {database.item('stored.place', at)} = {database.item('excluded.place', at)}"
+        insert = f"insert into {quote_table(self._table)} as stored"
+        return database.for_texts(insert, [[self._pipeline] * len(names), names, texts], conflict) == len(names)
 
     def forget(self, state: State, *, only_deleted: bool = False) -> None:
-        if self._exists():
+        if self._database.columns(self._table):
             condition = "and place like '%,1]'" if only_deleted else ""
             self._database.execute(f"delete {self._ours} {condition}", self._pipeline)
         state.deleted_keys = 0
-
-    def _exists(self) -> bool:
-        """Returns whether the table exists. `store` creates it, but cannot record that, as a rollback may follow."""
-        self._has_table = self._has_table or bool(self._database.columns(self._table))
-        return self._has_table

@@ -15,6 +15,7 @@ from headwater._headwater import Record
 from headwater._runtime.dead_letters import place
 from headwater.connect._connector import BadRecordError
 from headwater.connect._rows import Row
+from headwater.connect._sql.batch import Rows, changes_in
 from headwater.connect._sql.database import Database
 from headwater.connect._sql.state import State
 
@@ -66,6 +67,21 @@ class RecordKeys:
                         f"the key column `{column}` expects true or false, got `{value:.50}`"
                     ) from None
         return value
+
+    def to_compare(self, rows: Rows, columns: Sequence[str], other_keys: Callable[[], list[int]]) -> set[int]:
+        """Returns the indexes of the rows that lack a key column, or from which `compare` may learn something.
+
+        `compare` would only see again what the row before has shown: the same types, and a key that spells the values.
+        `other_keys` returns the indexes of the keys that do not.
+        """
+        found = {0, *changes_in(rows.types)}
+        for name in columns:
+            values, classes = rows.column(name)
+            if len(classes) > 1:
+                found.update(changes_in(list(map(type, values))))
+            if type(None) in classes:
+                found.update(at for at, value in enumerate(values) if value is None)
+        return found if self._other_key else found.union(other_keys())
 
     def compare(self, row: Row, columns: Sequence[str], parse_key: Callable[[Record], Row]) -> None:
         """Takes note of a row that has all key columns."""

@@ -1,12 +1,13 @@
 """Writes rows to a table, and the pipeline's state to `headwater_positions` in the same transaction.
 
-`parse` turns each record into a row with its key columns. `write` checks the order of the keys (`key_order.py`) and the
-constraints (`constraints.py`), changes the table (`table.py`), and commits the position (`state.py`).
+`_parse_batch` decodes records to rows with their key columns (`batch.py`). `write` checks the order of the keys
+(`key_order.py`) and the constraints (`constraints.py`), changes the table (`table.py`), and commits the position
+(`state.py`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal, NoReturn
@@ -15,18 +16,37 @@ from headwater._headwater import Record
 from headwater._runtime.dead_letters import place
 from headwater._runtime.waits import waiting
 from headwater._sources.order import Order, Truncation
-from headwater.connect._connector import START_AGAIN, BadRecordError, Context, PipelineError, RewindError
+from headwater.connect._connector import (
+    BATCH_RECORDS_MAX,
+    START_AGAIN,
+    BadRecordError,
+    Context,
+    Parsed,
+    PipelineError,
+    RewindError,
+)
 from headwater.connect._rows import Row, RowSink
+from headwater.connect._sql.batch import Rows, changes_in, where
 from headwater.connect._sql.binary import restore_binary
 from headwater.connect._sql.constraints import act_as_replica, check_foreign_keys, check_unique, unique_hint
-from headwater.connect._sql.database import MARK, POSITIONS, Database, DatabaseConnector, quote, quote_table
+from headwater.connect._sql.database import (
+    BATCH_ROWS_MAX,
+    MARK,
+    POSITIONS,
+    Database,
+    DatabaseConnector,
+    quote,
+    quote_table,
+)
 from headwater.connect._sql.key_order import DELETED_KEYS_MAX, KeyOrder, after_truncations, place_of
 from headwater.connect._sql.record_keys import RecordKeys, field_of
 from headwater.connect._sql.state import State, StateStore, beside
-from headwater.connect._sql.table import Changes, Key, Table, latest, with_nulls
+from headwater.connect._sql.table import Table, latest, with_nulls
 from headwater.errors import ConfigError
 
 _KEYS = "headwater_keys"
+# A batch has a value for each of its rows and columns, also where a record lacks the field.
+_CELLS_MAX = 1_000_000
 _NULL_KEY_HINT = (
     "a primary key cannot be null, so set `dead_letters` to skip such records; if a job writes them, use `fill_null` or"
     " `filter` before its `key_by`"
@@ -67,6 +87,8 @@ class SqlSink(DatabaseConnector, RowSink):
     on_unknown_order: Literal["fail", "warn"] = "fail"
     bad_rows: Literal["fail", "column"] = "fail"
     replica: bool = False
+
+    _batch_records_max = BATCH_ROWS_MAX
 
     def __post_init__(self) -> None:
         if self.key and self.mode == "append":
@@ -160,6 +182,7 @@ class SqlSink(DatabaseConnector, RowSink):
             self._order = KeyOrder(database, beside(self.table, _KEYS), context.name)
             columns = [*self._key, *database.columns(self.table)]
             self._record_keys = RecordKeys(database, self.table, state)
+        self._width = len(columns)
         if state.keeps_encodings:
             self._decoder.keep_encodings()
         self._decoder.resume(state.lineages, columns, ignores_case=database.ignores_case)
@@ -184,9 +207,65 @@ class SqlSink(DatabaseConnector, RowSink):
             database.close()
 
     def parse(self, record: Record) -> Row | None:
-        row: Row = super().parse(record)
+        return self._prepared(super().parse(record))
+
+    def _parse_batch(self, records: list[Record], inflated_bytes_max: int) -> Parsed:
+        """Decodes the records in one call, and only makes a `Row` of those that `_prepared` must see."""
+        if any(getattr(type(self), name) is not getattr(SqlSink, name) for name in ("parse", "parse_key", "write")):
+            return super()._parse_batch(records[:BATCH_RECORDS_MAX], inflated_bytes_max)
+        if not records:
+            return Parsed([], [], [])
+        lists, without_row, with_headers = self._decoder.values(
+            records[: self._rows_max()], self._warn, inflated_bytes_max
+        )
+        rows = Rows(records[: len(lists[0])], *lists)
+        self._width = max(self._width, len(rows.names))
+        end = min(len(rows), self._rows_max())
+        undecoded = set(without_row)
+        bad = {}
+        self._inflated_bytes = 0
+        for at in self._to_prepare(rows, undecoded.union(with_headers)):
+            if at >= end:
+                break
+            try:
+                row = super().parse(records[at]) if at in undecoded else rows[at]
+                self._prepared(row)
+                rows[at] = row
+            except BadRecordError as error:
+                bad[at] = (records[at], error)
+            if self._inflated_bytes >= inflated_bytes_max or (bad and self.dead_letters is None):
+                end = at + 1
+        if bad or end < len(rows):
+            rows = rows.take(at for at in range(end) if at not in bad)
+        return Parsed(rows.records, rows, list(bad.values()))
+
+    def _rows_max(self) -> int:
+        return max(BATCH_RECORDS_MAX, _CELLS_MAX // max(self._width, 1))
+
+    def _to_prepare(self, rows: Rows, found: set[int]) -> Iterator[int]:
+        """Yields the indexes in `found`, and of the rows that `_prepared` may change, reject, or learn from."""
+        if self.mode == "append":
+            yield from sorted(found.union(where(rows.ops)))
+            return
+        start = 0
+        while not self._key:
+            yield start
+            start += 1
+
+        def other_keys() -> list[int]:
+            columns = [(name, rows.column(name).values) for name in self._key]
+            return self._decoder.other_keys(rows.records, columns, self._warn)
+
+        found |= self._record_keys.to_compare(rows, self._key, other_keys)
+        if any(rows.ops):
+            found.update(changes_in([op in ("r", "c", "u") for op in rows.ops]))
+            found.update(at + step for at in rows.with_op("d") for step in (0, 1))
+        yield from sorted(at for at in found if at >= start)
+
+    def _prepared(self, row: Row) -> Row | None:
+        """Completes the fields of a row in place. Returns None if the row is skipped."""
         if row.op is None:
-            if record.headers:
+            if row.record.headers:
                 restore_binary(row)
         elif self.mode == "append" and row.is_tombstone:
             self._warn('tombstones are skipped; `mode = "upsert"` deletes their rows')
@@ -224,24 +303,27 @@ class SqlSink(DatabaseConnector, RowSink):
         return row
 
     def write(self, records: Sequence[Row | None], position: Mapping[str, Any]) -> None:
-        rows = [row for row in records if row]
+        rows = records if isinstance(records, Rows) else Rows.of(filter(None, records))
+        if self.mode == "append" and (tombstones := {at for at in rows.with_op("d") if rows[at].is_tombstone}):
+            rows = rows.take(at for at in range(len(rows)) if at not in tombstones)
         partition_count = len(position["offsets"])
         order = Order(self.topic, partition_count, self.on_unknown_order, self._warn)
         truncations = self._truncations(position["offsets"])
         rows = after_truncations(rows, truncations, order)
-        truncates = [index for index, row in enumerate(rows) if row.op == "t" and self.mode == "upsert"]
+        truncates = rows.with_op("t") if self.mode == "upsert" else []
         if truncates and partition_count > 1:
             self._truncate_and_rewind(rows[truncates[-1]], truncations, position)
-        first_kept = truncates[-1] + 1 if truncates else 0
-        changes = self._changes(rows[first_kept:], order)
+        changes = rows[truncates[-1] + 1 :] if truncates else rows
+        self._check_key_fields(changes)
         try:
             with self._store.transaction() as state:
+                if self._key:
+                    changes = latest(self._order.in_order(changes, self._key, state, order), self._key)
                 bad_rows = self._change_table(changes, state, partition_count, clears=bool(truncates))
                 state.position = position
                 state.lineages = self._decoder.lineages
                 state.truncations = list(map(list, truncations))
                 self._record_keys.store(state)
-                self._order.store(state)
         except Exception as error:
             if not (isinstance(error, BadRecordError | RecursionError) or self._database.rejects_data(error)):
                 raise
@@ -275,14 +357,14 @@ class SqlSink(DatabaseConnector, RowSink):
         offsets[str(place.partition)] = event.record.offset + 1
         truncation = Truncation(place.partition, event.record.offset, *place.times)
         with self._store.transaction() as state:
-            self._change_table({}, state, len(offsets), clears=True)
+            self._change_table(Rows.of([]), state, len(offsets), clears=True)
             state.position = {**position, "offsets": offsets, "last records": {}}
             state.truncations = [list(each) for each in earlier if each.partition != place.partition]
             state.truncations.append(list(truncation))
             self._order.forget(state)
         raise RewindError(offsets)
 
-    def _change_table(self, changes: Changes, state: State, partition_count: int, *, clears: bool) -> int:
+    def _change_table(self, changes: Rows, state: State, partition_count: int, *, clears: bool) -> int:
         """Writes the changes, and returns the number of bad rows.
 
         Checks the constraints again, because the table and the topic can change at any time.
@@ -292,23 +374,24 @@ class SqlSink(DatabaseConnector, RowSink):
         if clears:
             table.clear()
         changes = self._with_record_types(changes, state)
-        table.extend(changes.values())
+        table.extend(changes)
         self._add_defaults(table, changes, state)
-        bad_rows = {key: self._bad_row(changes[key], misfits) for key, misfits in table.widen(changes).items()}
-        table.extend(bad_rows.values())
-        rows = (changes | bad_rows).values()
+        bad_rows = {at: self._bad_row(changes[at], misfits) for at, misfits in table.widen(changes).items()}
+        if bad_rows:
+            table.extend(Rows.of(bad_rows.values()))
+            changes = Rows.of(bad_rows.get(at, row) for at, row in enumerate(changes))
         check_unique(self._database, self.table, self._key, table.types, partition_count)
-        table.check_values(rows)
-        table.check_time_forms(rows, state.time_forms)
-        table.apply(rows)
+        table.check_values(changes)
+        table.check_time_forms(changes, state.time_forms)
+        table.apply(changes)
         state.columns = list(table.types)
         state.created = table.created
         state.has_rows = table.has_rows()
         return len(bad_rows)
 
-    def _add_defaults(self, table: Table, changes: Changes, state: State) -> None:
+    def _add_defaults(self, table: Table, changes: Rows, state: State) -> None:
         """Gives the stored rows the defaults of new Avro fields, as a scan of their records would."""
-        written = [row for row in changes.values() if not (self._key and row.op == "d")]
+        written = table.written(changes)
         for path, default in self._decoder.defaults():
             column = path[0]
             if path in state.defaults or column not in table.types:
@@ -326,7 +409,7 @@ class SqlSink(DatabaseConnector, RowSink):
                     "to add it, update them, or empty the table and reset the pipeline"
                 )
         state.has_written |= bool(written)
-        state.has_plain_rows |= any(not row.types for row in written)
+        state.has_plain_rows |= not all(written.types)
 
     def _bad_row(self, row: Row, misfits: Mapping[str, str]) -> Row:
         """Returns the row without the values that do not fit their columns, if the user has chosen that."""
@@ -340,7 +423,7 @@ class SqlSink(DatabaseConnector, RowSink):
             )
         return bad
 
-    def _rejection(self, error: Exception, rows: list[Row]) -> PipelineError:
+    def _rejection(self, error: Exception, rows: Rows) -> PipelineError:
         """Returns the error for rows that the database has rejected. A `BadRecordError` makes the runner split them."""
         reason = str(error).partition("\n")[0]
         # A batch skips the earlier versions of its rows, so its parts may have no conflict.
@@ -357,20 +440,11 @@ class SqlSink(DatabaseConnector, RowSink):
         # The other row may be the outdated one, so the change must not become a dead letter.
         return PipelineError(f"{place(rows[0].record)}: the change conflicts with another row: {reason}", hint=hint)
 
-    def _changes(self, rows: list[Row], order: Order) -> Changes:
-        if not self._key:
-            return dict(enumerate(rows))
-        keys = zip(*([str(row.fields[name]) for row in rows] for name in self._key), strict=True)
-        keyed: list[tuple[Key, Row]] = list(zip(keys, rows, strict=True))
-        self._check_key_fields(keyed)
-        return latest(self._order.in_order(keyed, self._key, self._store.state, order))
-
-    def _check_key_fields(self, keyed: list[tuple[Key, Row]]) -> None:
-        if not keyed:
+    def _check_key_fields(self, changes: Rows) -> None:
+        if not (self._key and changes):
             return
-        _, last = keyed[-1]
         with suppress(BadRecordError):
-            fields = set(self.parse_key(last.record).fields)
+            fields = set(self.parse_key(changes.records[-1]).fields)
             if fields > set(self._key):
                 others = "`, `".join(sorted(fields - set(self._key)))
                 self._warn(f"the table's key lacks `{others}`, so records with different keys share a row")
@@ -384,16 +458,17 @@ class SqlSink(DatabaseConnector, RowSink):
             ends = admin.list_offsets([(self.topic, each.partition) for each in partitions])
         return all(offsets.get(str(at.partition), 0) == end for at, end in ends.items())
 
-    def _with_record_types(self, changes: Changes, state: State) -> Changes:
+    def _with_record_types(self, changes: Rows, state: State) -> Rows:
         """Adds the field `__type` once the topic has shown more than one record type."""
         known = state.record_types
-        names = {row.record_type for row in changes.values() if row.record_type and not row.op}
+        names = {changes.record_types[at] or "" for at in where(changes.record_types) if not changes.ops[at]}
         state.record_types = sorted(names.union(known))[:2]
         if len(state.record_types) < 2:
             return changes
         if len(known) == 1:
             self._warn(f"the new column `__type` is null in earlier rows, whose record type is `{known[0]}`")
-        return {key: replace(row, fields={"__type": row.record_type} | row.fields) for key, row in changes.items()}
+        pairs = zip(changes.record_types, changes.fields, strict=True)
+        return replace(changes, fields=[{"__type": name} | fields for name, fields in pairs])
 
     def on_caught_up(self) -> None:
         # Deleted keys are stored so that an older change of another partition does not bring their rows back. Once all

@@ -9,16 +9,17 @@ the position, so the rows with that value are read again and compared with their
 
 from __future__ import annotations
 
-from collections.abc import Generator, Sequence
+from collections.abc import Generator, Iterable, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import compress, takewhile
+from operator import eq
 from typing import Any, Literal
 
 from headwater._runtime.waits import sleep
 from headwater.connect._connector import (
     BATCH_BYTES_MAX,
-    BATCH_RECORDS_MAX,
     START_AGAIN,
     Batch,
     Context,
@@ -28,9 +29,10 @@ from headwater.connect._connector import (
     TextMessages,
 )
 from headwater.connect._sql.audit import Audit, digest, without_audit
-from headwater.connect._sql.binary import binary_headers
+from headwater.connect._sql.binary import binary_headers, has_binary
 from headwater.connect._sql.clock import Clock
 from headwater.connect._sql.database import (
+    BATCH_ROWS_MAX,
     MARK,
     Database,
     DatabaseConnector,
@@ -179,8 +181,8 @@ class SqlSource(DatabaseConnector, Source):
             if last and not repeats_ties:
                 where = f"{where} and ({quote(*order)}) > ({marks(len(order))})"
                 parameters = parameters + last
-            rest = f"{where} order by {quote(*order)} limit {BATCH_RECORDS_MAX + len(progress.sent)}"
-            with closing(database.select(self.table, order, rest, *parameters)) as rows:
+            rest = f"{where} order by {quote(*order)} limit {BATCH_ROWS_MAX + len(progress.sent)}"
+            with closing(database.select(self.table, order, rest, *parameters, has_audit=self.audit)) as rows:
                 new, keys, fingerprints, is_full = progress.take(rows)
             if not new:
                 if last and last is progress.last and left is None and ceiling != last[0]:
@@ -204,9 +206,14 @@ class SqlSource(DatabaseConnector, Source):
                 return position
 
     def _messages(self, rows: list[str], keys: list[str]) -> Sequence[Message]:
-        if not any(map(binary_headers, rows)):
+        if not has_binary(rows):
             return TextMessages(self.topic, rows, keys)
         return [Message(self.topic, row, key, binary_headers(row)) for row, key in zip(rows, keys, strict=True)]
+
+
+def _count_equal(value: object, values: Iterable[object]) -> int:
+    """Returns how many values at the start are equal to this one."""
+    return len(list(takewhile(partial(eq, value), values)))
 
 
 class _Progress:
@@ -222,39 +229,44 @@ class _Progress:
     def take(self, rows: Selected) -> tuple[list[str], list[str], list[bytes], bool]:
         """Returns a batch of the rows that were not sent before, their keys and fingerprints, and if it is full."""
         new: list[str] = []
-        keys = []
-        fingerprints = []
+        keys: list[str] = []
+        fingerprints: list[bytes] = []
         size = 0
         ties_from = 0
         is_full = False
-        last: Sequence[Any] = self.last
-        for text, key, at, fingerprint in rows:
-            if not last or at[0] != last[0]:
+        for part in rows:
+            values = part.order[0]
+            tied = _count_equal(self.last[0], values) if self.last else 0
+            is_new = [self._is_new(text) for text in part.texts[:tied]] + [True] * (len(values) - tied)
+            texts = list(compress(part.texts, is_new))
+            new += texts
+            keys += compress(part.keys, is_new)
+            fingerprints += compress(part.fingerprints, is_new)
+            if tied < len(values):
                 self._ties = []
                 self.sent.clear()
-                ties_from = len(new)
-            last = at
-            if self.sent and (known := digest(text)) in self.sent:
-                self.sent.remove(known)
-                if self._ties is not None:
-                    self._ties.append(known)
-                continue
-            new.append(text)
-            keys.append(key)
-            fingerprints.append(fingerprint)
-            size += len(text)
-            is_full = len(new) >= BATCH_RECORDS_MAX or size >= BATCH_BYTES_MAX
+                ties_from = len(new) - _count_equal(values[-1], reversed(values))
+            self.last = [column[-1] for column in part.order]
+            size += sum(map(len, texts))
+            is_full = len(new) >= BATCH_ROWS_MAX or size >= BATCH_BYTES_MAX
             if is_full:
                 break
         else:
             self.sent.clear()
-        if last is not self.last:
-            self.last = list(last)
         if self._ties is not None and len(self._ties) + len(new) - ties_from + len(self.sent) <= TIES_MAX:
             self._ties += map(digest, new[ties_from:])
         else:
             self._ties = None
         return new, keys, fingerprints, is_full
+
+    def _is_new(self, text: str) -> bool:
+        """Passes a row that has the same increasing value as the last one."""
+        if not self.sent or (known := digest(text)) not in self.sent:
+            return True
+        self.sent.remove(known)
+        if self._ties is not None:
+            self._ties.append(known)
+        return False
 
     def position(self) -> dict[str, Any]:
         ties = None if self._ties is None else list(self._ties)

@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from decimal import Decimal
 from functools import reduce
+from itertools import compress, count, groupby
+from operator import not_
 
 from headwater._headwater import sql_type_of_text, wider_sql_type
 from headwater.connect._connector import START_AGAIN, BadRecordError, PipelineError
 from headwater.connect._json import document
 from headwater.connect._rows import Row
+from headwater.connect._sql.batch import Column, Rows, where
 from headwater.connect._sql.database import MARK, Database, Postgres, quote, quote_table
 from headwater.connect._sql.state import State
-
-# The values of a row's key as text. When rows are appended, the number of the row in its batch.
-Key = tuple[str, ...] | int
-Changes = dict[Key, Row]
 
 _NAME_BYTES_MAX = 63
 _FEATURE_NOT_SUPPORTED = "0A000"
@@ -48,23 +47,35 @@ _CHANGED_TEXT = {
 }
 
 
-def latest(changes: Iterable[tuple[Key, Row]]) -> Changes:
-    """Returns the last change of each key. Values that it leaves out come from the changes before it."""
-    found: Changes = {}
-    for key, row in changes:
-        # Removing the key first keeps the changes in the order of their records.
-        earlier = found.pop(key, None)
-        if not earlier or not row.unchanged or row.op == "d":
-            found[key] = row
-        elif earlier.op == "d":
-            # After a deletion, the stored values belong to another row, so write this one as a new row.
-            found[key] = replace(row, op="c")
-        else:
-            fields = row.fields | {name: earlier.fields.get(name) for name in row.unchanged}
-            unchanged = tuple(name for name in row.unchanged if name in earlier.unchanged)
-            types = {**row.types, **{name: earlier.types.get(name, "") for name in row.unchanged}}
-            found[key] = replace(row, fields=fields, types=types, op=earlier.op, unchanged=unchanged)
+def latest(changes: Rows, key: Sequence[str]) -> Rows:
+    """Returns the last change of each key, in their order. Values that it leaves out come from earlier changes."""
+    texts = [changes.texts(name) for name in key]
+    keys: Sequence[object] = texts[0] if len(texts) == 1 else list(zip(*texts, strict=True))
+    if len(set(keys)) == len(keys):
+        return changes
+    indexes = sorted(dict(zip(keys, count())).values())
+    found = changes.take(indexes)
+    if partial := set(compress(keys, changes.unchanged)):
+        merged: dict[object, Row] = {}
+        for at in where(map(partial.__contains__, keys)):
+            merged[keys[at]] = _after(merged.get(keys[at]), changes[at])
+        for position, at in enumerate(indexes):
+            if keys[at] in merged:
+                found[position] = merged[keys[at]]
     return found
+
+
+def _after(earlier: Row | None, row: Row) -> Row:
+    """Returns one change for two changes of a key."""
+    if not earlier or not row.unchanged or row.op == "d":
+        return row
+    if earlier.op == "d":
+        # After a deletion, the stored values belong to another row, so write this one as a new row.
+        return replace(row, op="c")
+    fields = row.fields | {name: earlier.fields.get(name) for name in row.unchanged}
+    unchanged = tuple(name for name in row.unchanged if name in earlier.unchanged)
+    types = {**row.types, **{name: earlier.types.get(name, "") for name in row.unchanged}}
+    return replace(row, fields=fields, types=types, op=earlier.op, unchanged=unchanged)
 
 
 def _type_of(value: object, declared: str | None) -> str:
@@ -80,9 +91,8 @@ def _type_of(value: object, declared: str | None) -> str:
     return _INFERRED.get(type(value)) or "numeric"
 
 
-def _holds_all(column: str, values: Iterable[object], declared: Iterable[str | None]) -> bool:
+def _holds_all(column: str, found: set[type], declared: Iterable[str | None]) -> bool:
     """Returns True if the Python types of the values already show that the column needs no change for them."""
-    found = set(map(type, values))
     if not found <= _POSSIBLE_TYPES.keys():
         return False
     kinds = {kind for each in found for kind in _POSSIBLE_TYPES[each]}
@@ -100,14 +110,14 @@ def _form_of(timestamp: re.Match[str]) -> str:
     return f"{timestamp['separator']}{length}{timestamp['zone']}"
 
 
-def _texts(rows: Iterable[Row], name: str) -> list[str]:
-    """Returns the values of a field that are text."""
-    return [value for row in rows if type(value := row.fields.get(name)) is str]
+def _texts(rows: Rows, name: str) -> Iterable[str]:
+    """Returns the different values of a field that are text, in their order."""
+    return dict.fromkeys(rows.column(name).of_class(str))
 
 
-def _first_with_value(rows: Iterable[Row], name: str) -> Row | None:
+def _first_with_value(rows: Rows, name: str) -> Row | None:
     """Returns the first row in which a field is neither null nor empty text."""
-    return next((row for row in rows if row.fields.get(name) not in (None, "")), None)
+    return next((rows[at] for at, value in enumerate(rows.column(name).values) if value not in (None, "")), None)
 
 
 def with_nulls(row: Row, misfits: Mapping[str, str]) -> Row:
@@ -149,14 +159,20 @@ class Table:
         if self._existing:
             self._database.execute(f"delete from {self._name}")
 
-    def extend(self, rows: Collection[Row]) -> None:
+    def extend(self, rows: Rows) -> None:
         """Creates the table or adds columns. A field without a declared type gets its column with its first value."""
         database = self._database
         added = []
         folded = set(map(database.fold, self.types))
-        for row in rows:
-            if row.fields.keys() <= self.types.keys() or (self._key and row.op == "d"):
+        known = set(self.types)
+        nulls: set[str] = set()
+        for at in () if rows.names <= known else where(map(not_, map(known.issuperset, rows.fields))):
+            fields = rows.fields[at]
+            unknown = fields.keys() - known
+            is_still_null = unknown <= nulls and not rows.types[at] and all(fields[name] is None for name in unknown)
+            if is_still_null or (self._key and rows.ops[at] == "d"):
                 continue
+            row = rows[at]
             earlier = list(self.types)
             new_names = [name for name in row.fields if name not in self.types]
             for name in new_names:
@@ -166,6 +182,7 @@ class Table:
                     raise BadRecordError(f"the field `{name}` differs from another one only in case")
                 if database.fold(name) in self._generated:
                     self._warn(f"the field `{name}` is not stored, because the table computes that column")
+                    known.add(name)
                 elif database.fold(name) in self._existing:
                     self.types[name] = self._existing[database.fold(name)]
                 elif kind := row.types.get(name) or self._inferred_type(name, row.fields[name], rows):
@@ -175,12 +192,17 @@ class Table:
                     added.append(f"{quote(name)} {self.types[name]}")
                 if name in self.types:
                     folded.add(database.fold(name))
+                    known.add(name)
+                else:
+                    nulls.add(name)
+            if rows.names <= known:
+                break
         if added:
             self._add_columns(added)
         self._retype_empty_columns(rows)
         self._clear_empty_texts(rows)
 
-    def _retype_empty_columns(self, rows: Collection[Row]) -> None:
+    def _retype_empty_columns(self, rows: Rows) -> None:
         """Gives a column that has only had empty text the type of its first number, boolean or time."""
 
         def has(name: str, comparison: str) -> bool:
@@ -207,15 +229,14 @@ class Table:
                     self._database.execute(f"alter table {self._name} {change}")
                 self.types[name] = kind
 
-    def _clear_empty_texts(self, rows: Collection[Row]) -> None:
+    def _clear_empty_texts(self, rows: Rows) -> None:
         """Makes empty text null in the columns of numbers, booleans and times."""
-        rows = [row for row in rows if "" in row.fields.values()]
         for name, kind in self.types.items():
             is_typed = self._database.holds_numbers(kind) or kind.startswith(("boolean", "date", "time"))
-            if is_typed and name not in self._key:
-                for row in rows:
-                    if row.fields.get(name) == "":
-                        row.fields[name] = None
+            if is_typed and name not in self._key and "" in rows.column(name).of_class(str):
+                for at, value in enumerate(rows.column(name).values):
+                    if value == "":
+                        rows.set_field(at, name, None)
 
     def _add_columns(self, added: list[str]) -> None:
         database = self._database
@@ -237,9 +258,9 @@ class Table:
             constant = replace(row, fields={name: value})
             before = f"update {self._name} as stored set {column} = constant.{column} from ("
             after = f") as constant where stored.{column} is null"
-            self._database.for_rows(before, {name: self.types[name]}, [constant], after)
+            self._database.for_rows(before, {name: self.types[name]}, Rows.of([constant]), after)
 
-    def _inferred_type(self, name: str, value: object, rows: Collection[Row]) -> str | None:
+    def _inferred_type(self, name: str, value: object, rows: Rows) -> str | None:
         if value == "" and name not in self._key and (first := _first_with_value(rows, name)):
             value = value if isinstance(first.fields[name], bytes | dict | list) else first.fields[name]
         # Keys stay text, because two spellings of one time are different keys in the topic.
@@ -248,25 +269,28 @@ class Table:
             return reduce(lambda one, other: wider_sql_type(one, other) or "text", kinds)
         return _INFERRED.get(type(value), "numeric")
 
-    def widen(self, changes: Changes) -> dict[Key, dict[str, str]]:
+    def written(self, changes: Rows) -> Rows:
+        """Returns the changes that do not delete a row."""
+        return changes.without_op("d") if self._key else changes
+
+    def widen(self, changes: Rows) -> dict[int, dict[str, str]]:
         """Gives the columns that the pipeline has created wider types, as far as their stored values allow it.
 
-        Returns the fields of each row that still do not fit, with the reasons.
+        Returns the fields that still do not fit, with the reasons, by the index of their change.
         """
-        misfits: dict[Key, dict[str, str]] = {}
-        rows = {key: row for key, row in changes.items() if not (self._key and row.op == "d")}
+        misfits: dict[int, dict[str, str]] = {}
+        rows = self.written(changes)
         # The rows of one schema share their types.
-        schemas = {id(row.types): row.types for row in rows.values()}.values()
-        fields = [row.fields for row in rows.values()]
+        schemas = [types for types, _ in groupby(rows.types)]
         for name in self.created:
             if name in self._key:
                 continue
             column = self.types[name].lower()
-            values = [each.get(name) for each in fields]
+            values, classes = rows.column(name)
             kinds = set()
-            if not _holds_all(column, values, (types.get(name) for types in schemas)):
-                pairs = zip(values, rows.values(), strict=True)
-                kinds = {_type_of(value, row.types.get(name)) for value, row in pairs if value is not None}
+            if not _holds_all(column, classes, (types.get(name) for types in schemas)):
+                pairs = zip(values, rows.types, strict=True)
+                kinds = {_type_of(value, types.get(name)) for value, types in pairs if value is not None}
             unfit = set()
             for kind in sorted(kinds):
                 if wider := wider_sql_type(column, kind):
@@ -277,13 +301,15 @@ class Table:
             if column != self.types[name].lower() and isinstance(self._database, Postgres):
                 self._change_type(name, column)
             holds_numbers = self._database.holds_numbers(column)
-            if not unfit and not (holds_numbers and self._database.has_too_large(values)):
+            if not unfit and not (holds_numbers and self._database.has_too_large(rows.column(name))):
                 continue
-            for (key, row), value in zip(rows.items(), values, strict=True):
-                is_unfit = value is not None and _type_of(value, row.types.get(name)) in unfit
-                if is_unfit or (holds_numbers and self._database.has_too_large([value])):
+            for at, value in enumerate(changes.column(name).values):
+                if value is None or (self._key and changes.ops[at] == "d"):
+                    continue
+                is_unfit = _type_of(value, changes.types[at].get(name)) in unfit
+                if is_unfit or (holds_numbers and self._database.has_too_large(Column([value], {type(value)}))):
                     shown = document(value)[:_REASON_CHARS_MAX]
-                    misfits.setdefault(key, {})[name] = f"field `{name}`: expected {column}, got {shown}"
+                    misfits.setdefault(at, {})[name] = f"field `{name}`: expected {column}, got {shown}"
         return misfits
 
     def _change_type(self, name: str, kind: str) -> None:
@@ -309,7 +335,7 @@ class Table:
         if other := next((column for column in others if column not in row.fields), None):
             self._warn(f"`{name}` is a new column; if it is another name for `{other}`, its values are split over both")
 
-    def check_values(self, rows: Collection[Row]) -> None:
+    def check_values(self, rows: Rows) -> None:
         """Handles the values that their column would reject or change, such as the text `007` among numbers."""
         if isinstance(self._database, Postgres):
             for name, kind in self.types.items():
@@ -318,11 +344,11 @@ class Table:
         for name, kind in self.types.items():
             if not self._database.holds_numbers(kind):
                 continue
-            for row in rows:
-                if type(row.fields.get(name)) in suspects:
-                    self._check_number(name, row.fields[name])
+            for suspect in suspects:
+                for value in rows.column(name).of_class(suspect):
+                    self._check_number(name, value)
 
-    def check_time_forms(self, rows: Collection[Row], first_forms: dict[str, str]) -> None:
+    def check_time_forms(self, rows: Rows, first_forms: dict[str, str]) -> None:
         """Warns if SQLite would sort the times of a column wrongly, as text. Adds new columns to `first_forms`."""
         if isinstance(self._database, Postgres):
             return
@@ -339,30 +365,28 @@ class Table:
                     f"`max` and `order by` can be wrong; compare `julianday({quote(name)})` instead"
                 )
 
-    def _cut_nanoseconds(self, name: str, rows: Collection[Row]) -> None:
+    def _cut_nanoseconds(self, name: str, rows: Rows) -> None:
         """Cuts times to microseconds. PostgreSQL would round them, so a time could differ from that in an export."""
-        for row in rows:
-            text = row.fields.get(name)
+        for at, text in enumerate(rows.column(name).values):
             if type(text) is str and (digits := _NANOSECONDS.search(text)):
-                row.fields[name] = text[: digits.start()] + text[digits.end() :]
+                rows.set_field(at, name, text[: digits.start()] + text[digits.end() :])
                 if int(digits[0][:3]):
                     self._warn(f"PostgreSQL stores microseconds, so `{name}` loses its nanoseconds")
 
-    def _check_postgres_column(self, name: str, kind: str, rows: Collection[Row]) -> None:
+    def _check_postgres_column(self, name: str, kind: str, rows: Rows) -> None:
         if kind.startswith("time"):
             self._cut_nanoseconds(name, rows)
         if kind in _CHANGED_TEXT:
             pattern, effect = _CHANGED_TEXT[kind]
             if any(pattern.search(text) for text in _texts(rows, name)):
                 self._warn(f"the column `{name}` has the type `{kind}`, so it {effect}")
-        elif kind in ("text", "character varying") and bytes in {type(row.fields.get(name)) for row in rows}:
+        elif kind in ("text", "character varying") and bytes in rows.column(name).classes:
             self._warn(f"the column `{name}` holds text, so it stores bytes as base64")
-        elif kind in ("smallint", "integer", "bigint"):
-            for row in rows:
-                number = row.fields.get(name)
+        elif kind in ("smallint", "integer", "bigint") and float in rows.column(name).classes:
+            for at, number in enumerate(rows.column(name).values):
                 if type(number) is float and number.is_integer() and abs(number) <= 2**53:
                     # PostgreSQL rejects `2.0`, which pandas writes for integers in a column with nulls.
-                    row.fields[name] = int(number)
+                    rows.set_field(at, name, int(number))
 
     def _check_number(self, name: str, value: str | Decimal) -> None:
         text = str(value)
@@ -377,10 +401,10 @@ class Table:
         elif Decimal(stored) != Decimal(text):
             self._warn(f"SQLite rounds the numbers in `{name}` to about 15 digits; a `text` column would keep them all")
 
-    def apply(self, changes: Collection[Row]) -> None:
+    def apply(self, changes: Rows) -> None:
         """Writes the changes, of which each key has at most one."""
 
-        def run(before: str, names: Iterable[str], rows: list[Row], after: str) -> int:
+        def run(before: str, names: Iterable[str], rows: Rows, after: str) -> int:
             types = {name: self.types[name] for name in names}
             return self._database.for_rows(before, types, rows, after) if rows else 0
 
@@ -394,13 +418,13 @@ class Table:
             matches = " and ".join(f"stored.{quote(name)} = event.{quote(name)}" for name in self._key)
             names = [name for name in self.types if name not in row.unchanged]
             before = f"update {self._database.or_abort} {self._name} as stored set {assignments} from ("
-            return run(before, names, [row], f") as event where {matches}") > 0
+            return run(before, names, Rows.of([row]), f") as event where {matches}") > 0
 
         def delete() -> int:
-            rows = [row for row in changes if row.op == "d"]
+            rows = changes.take(changes.with_op("d"))
             return run(f"delete from {self._name} where ({quote(*self._key)}) in (", self._key, rows, ")")
 
-        rest = list(changes)
+        rest = self.written(changes)
         conflict = ""
         if not self.types:
             if changes and not self._key:
@@ -408,13 +432,8 @@ class Table:
             return
         if self._key:
             delete()
-            rest = []
-            for row in changes:
-                if row.op == "d":
-                    continue
-                is_updated = row.unchanged and update(row)
-                if not is_updated:
-                    rest.append(row)
+            if updated := {at for at in where(rest.unchanged) if update(rest[at])}:
+                rest = rest.take(at for at in range(len(rest)) if at not in updated)
             assignments = self._assignments("excluded")
             action = f"update set {assignments}" if assignments else "nothing"
             conflict = f"on conflict ({quote(*self._key)}) do {action}"
@@ -424,7 +443,7 @@ class Table:
         if self._key and rest and delete():
             # The runner then splits the batch, which applies the two records in their order.
             raise BadRecordError("a row and a deletion spell the same key differently, like `1.0` and `1`")
-        if any(row.unchanged for row in rest):
+        if any(rest.unchanged):
             self._warn("large values that an event left out were stored as null; use REPLICA IDENTITY FULL")
 
     def _assignments(self, origin: str, unchanged: Sequence[str] = ()) -> str:

@@ -42,7 +42,7 @@ pub(crate) struct Record {
     #[pyo3(get)]
     pub(crate) offset: i64,
     #[pyo3(get)]
-    timestamp: i64,
+    pub(crate) timestamp: i64,
     key: Field,
     value: Field,
     headers: Option<Box<[Header]>>,
@@ -148,6 +148,18 @@ impl Record {
             Field::Raw(span) => Ok(self.batch.slice(*span)),
             Field::Deserialized(object) => Ok(Some(object.bind(py).cast::<PyBytes>()?.as_bytes())),
         }
+    }
+
+    /// Returns the bytes of the headers, and of the key and the value unless they are deserialized.
+    pub(crate) fn raw_size(&self) -> usize {
+        let fields =
+            [&self.key, &self.value].map(|field| if let Field::Raw(span) = field { *span } else { NULL });
+        let headers = self.headers.iter().flatten().flat_map(|header| [header.name, header.value]);
+        headers.chain(fields).map(|span| span.length as usize).sum()
+    }
+
+    pub(crate) fn has_headers(&self) -> bool {
+        self.headers.is_some()
     }
 
     pub(crate) fn schema_header(&self, part: Part) -> Option<SchemaHeader<'_>> {

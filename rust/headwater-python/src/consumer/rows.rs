@@ -3,18 +3,25 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use headwater_arrow::{Cell, DecodeError, ExistingColumns, Part, RowError, ScanError, SqlTypes, Warnings};
+use headwater_arrow::{
+    Cell, DecodeError, DecodedRow, ExistingColumns, Part, RowError, ScanError, SqlTypes, Warnings,
+};
 use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyArithmeticError;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
-use pyo3::types::{IntoPyDict, PyBytes, PyDict, PyTuple, PyType};
+use pyo3::types::{IntoPyDict, PyBytes, PyDict, PyInt, PyList, PyString, PyTuple, PyType};
 
 use crate::consumer::Consumer;
 use crate::consumer::record::Record;
 use crate::errors::{IntoPyErr, misuse};
 use crate::tables::read_options::ReadOptions;
 use crate::wait::without_gil;
+
+/// The first bytes of the framings that can be compressed: AWS Glue's, and Avro's container files.
+const COMPRESSED: [&[u8]; 2] = [b"\x03\x05", b"Obj\x01"];
+/// About the memory of a Python object and the reference to it.
+const VALUE_BYTES: usize = 50;
 
 /// Decodes keys and values to Python objects; see the stub.
 #[pyclass(module = "headwater._headwater")]
@@ -31,6 +38,7 @@ struct PartDecoder {
     warnings: Warnings,
     /// The types of the last row, converted once for all rows that share them.
     types: Option<(SqlTypes, Py<PyDict>)>,
+    names: Names,
 }
 
 #[pymethods]
@@ -47,6 +55,7 @@ impl RowDecoder {
             inner: headwater_arrow::RowDecoder::new(&table.decoding, topic, part),
             warnings: table.decoding.warnings.clone(),
             types: None,
+            names: Names::default(),
         };
         let [keys, values] = [Part::Key, Part::Value].map(decoder);
         Ok(Self { keys, values, decoding: table.decoding, topic: topic.to_owned() })
@@ -93,23 +102,127 @@ impl RowDecoder {
     }
 
     fn key(&mut self, record: &Bound<'_, Record>, warn: &Bound<'_, PyAny>) -> PyResult<Py<PyAny>> {
-        self.keys.decode(record.py(), record.get(), warn)
+        self.keys.one(record, warn)
     }
 
     fn value(&mut self, record: &Bound<'_, Record>, warn: &Bound<'_, PyAny>) -> PyResult<Py<PyAny>> {
-        self.values.decode(record.py(), record.get(), warn)
+        self.values.one(record, warn)
+    }
+
+    fn other_keys<'py>(
+        &mut self,
+        records: &Bound<'py, PyList>,
+        columns: Vec<(String, Bound<'py, PyList>)>,
+        warn: &Bound<'py, PyAny>,
+    ) -> PyResult<Vec<usize>> {
+        let mut others = Vec::new();
+        for (index, record) in records.iter().enumerate() {
+            let mut fields = match self.keys.read(record.cast::<Record>()?.get(), warn)? {
+                None => continue,
+                Some(Ok(key)) => key.fields,
+                Some(Err(_)) => Vec::new(),
+            };
+            let is_single = columns.len() == 1 && fields.iter().any(|(name, _)| name.is_empty());
+            for (column, values) in &columns {
+                let wanted = if is_single { "" } else { column };
+                let cell =
+                    fields.iter_mut().rfind(|(name, _)| name == wanted).map(|(_, cell)| std::mem::take(cell));
+                if !spells(cell.unwrap_or_default(), &values.get_item(index)?) {
+                    others.push(index);
+                    break;
+                }
+            }
+        }
+        Ok(others)
+    }
+
+    fn values<'py>(
+        &mut self,
+        records: &Bound<'py, PyList>,
+        warn: &Bound<'py, PyAny>,
+        inflated_bytes_max: usize,
+    ) -> PyResult<Batch<'py>> {
+        self.values.many(records, warn, inflated_bytes_max)
     }
 }
 
+/// The attributes of a `Row` after its record.
+type Attributes<'py> = [Bound<'py, PyAny>; 6];
+
+/// A list for each of the [`Attributes`], the indexes of the null and bad records, and of those with headers.
+type Batch<'py> = (Vec<Vec<Bound<'py, PyAny>>>, Vec<usize>, Vec<usize>);
+
+enum Decoded<'py> {
+    Null,
+    Bad(String),
+    /// The size is 0 unless the record was compressed.
+    Row {
+        attributes: Attributes<'py>,
+        inflated_bytes: usize,
+    },
+}
+
 impl PartDecoder {
-    fn decode(&mut self, py: Python<'_>, record: &Record, warn: &Bound<'_, PyAny>) -> PyResult<Py<PyAny>> {
-        let Some(bytes) = record.bytes(py, self.part)? else { return Ok(py.None()) };
+    fn one(&mut self, record: &Bound<'_, Record>, warn: &Bound<'_, PyAny>) -> PyResult<Py<PyAny>> {
+        let py = record.py();
+        match self.decode(record.get(), warn)? {
+            Decoded::Null => Ok(py.None()),
+            Decoded::Bad(reason) => reason.into_py_any(py),
+            Decoded::Row { attributes, inflated_bytes } => {
+                (PyTuple::new(py, attributes)?, inflated_bytes).into_py_any(py)
+            }
+        }
+    }
+
+    fn many<'py>(
+        &mut self,
+        records: &Bound<'py, PyList>,
+        warn: &Bound<'py, PyAny>,
+        inflated_bytes_max: usize,
+    ) -> PyResult<Batch<'py>> {
+        let mut lists: [Vec<_>; 6] = std::array::from_fn(|_| Vec::with_capacity(records.len()));
+        let mut without_row = Vec::new();
+        let mut with_headers = Vec::new();
+        let mut total_bytes = 0;
+        for (index, record) in records.iter().enumerate() {
+            let record = record.cast::<Record>()?.get();
+            if record.has_headers() {
+                with_headers.push(index);
+            }
+            let attributes = match self.decode(record, warn)? {
+                Decoded::Row { attributes, inflated_bytes } => {
+                    total_bytes += inflated_bytes;
+                    attributes
+                }
+                Decoded::Null | Decoded::Bad(_) => {
+                    without_row.push(index);
+                    self.attributes(records.py(), DecodedRow::default())?
+                }
+            };
+            for (list, attribute) in lists.iter_mut().zip(attributes) {
+                list.push(attribute);
+            }
+            if total_bytes >= inflated_bytes_max {
+                break;
+            }
+        }
+        Ok((lists.into(), without_row, with_headers))
+    }
+
+    /// Returns the row or why the record is bad, or `None` for null.
+    fn read(
+        &mut self,
+        record: &Record,
+        warn: &Bound<'_, PyAny>,
+    ) -> PyResult<Option<Result<DecodedRow, String>>> {
+        let py = warn.py();
+        let Some(bytes) = record.bytes(py, self.part)? else { return Ok(None) };
         let header = record.schema_header(self.part);
         let mut decoded = self.inner.try_decode(bytes, header);
-        let row = loop {
+        loop {
             match decoded {
-                Ok(row) => break row,
-                Err(RowError::Bad(reason)) => return reason.into_py_any(py),
+                Ok(row) => return Ok(Some(Ok(row))),
+                Err(RowError::Bad(reason)) => return Ok(Some(Err(reason))),
                 Err(RowError::Registry(reason)) => {
                     return Err(ScanError::from(DecodeError::Registry(reason)).into_py_err(py));
                 }
@@ -121,21 +234,96 @@ impl PartDecoder {
                     }
                 }
             }
-        };
-        let fields = match object(py, Cell::Object(row.fields)) {
-            Err(error) if error.is_instance_of::<PyArithmeticError>(py) => {
-                return "the exponent of a number is out of range".into_py_any(py);
-            }
-            fields => fields?,
-        };
-        let types = match self.types.take() {
-            Some((last, types)) if Arc::ptr_eq(&last, &row.types) => types,
-            _ => row.types.iter().cloned().into_py_dict(py)?.unbind(),
-        };
-        self.types = Some((row.types, types.clone_ref(py)));
-        let unchanged = PyTuple::new(py, row.unchanged)?;
-        (fields, types, row.operation, unchanged, row.record_type, row.source_ms).into_py_any(py)
+        }
     }
+
+    fn decode<'py>(&mut self, record: &Record, warn: &Bound<'py, PyAny>) -> PyResult<Decoded<'py>> {
+        let py = warn.py();
+        let row = match self.read(record, warn)? {
+            None => return Ok(Decoded::Null),
+            Some(Err(reason)) => return Ok(Decoded::Bad(reason)),
+            Some(Ok(row)) => row,
+        };
+        let bytes = record.bytes(py, self.part)?.unwrap_or_default();
+        let is_compressed = COMPRESSED.iter().any(|start| bytes.starts_with(start));
+        let inflated_bytes = if is_compressed { VALUE_BYTES + size_of_fields(&row.fields) } else { 0 };
+        match self.attributes(py, row) {
+            Err(error) if error.is_instance_of::<PyArithmeticError>(py) => {
+                Ok(Decoded::Bad("the exponent of a number is out of range".to_owned()))
+            }
+            attributes => Ok(Decoded::Row { attributes: attributes?, inflated_bytes }),
+        }
+    }
+
+    fn attributes<'py>(&mut self, py: Python<'py>, row: DecodedRow) -> PyResult<Attributes<'py>> {
+        let fields = PyDict::new(py);
+        for (index, (name, value)) in row.fields.into_iter().enumerate() {
+            fields.set_item(self.names.get(py, index, name), object(py, value)?)?;
+        }
+        let types = match &self.types {
+            Some((last, types)) if Arc::ptr_eq(last, &row.types) || *last == row.types => types,
+            _ => {
+                let types = row.types.iter().cloned().into_py_dict(py)?.unbind();
+                &self.types.insert((row.types, types)).1
+            }
+        };
+        Ok([
+            fields.into_any(),
+            types.bind(py).clone().into_any(),
+            row.operation.into_bound_py_any(py)?,
+            PyTuple::new(py, row.unchanged)?.into_any(),
+            row.record_type.into_bound_py_any(py)?,
+            row.source_ms.into_bound_py_any(py)?,
+        ])
+    }
+}
+
+/// The names of recent fields by their index, so that most rows need no new strings for them.
+#[derive(Default)]
+struct Names(Vec<(String, Py<PyString>)>);
+
+impl Names {
+    /// Indexes must be asked for in their order, from 0.
+    fn get(&mut self, py: Python<'_>, index: usize, name: String) -> &Py<PyString> {
+        if self.0.get(index).is_none_or(|(known, _)| *known != name) {
+            let object = PyString::new(py, &name).unbind();
+            self.0.truncate(index);
+            self.0.push((name, object));
+        }
+        &self.0[index].1
+    }
+}
+
+/// Returns whether a field of a key has the same text as a value.
+fn spells(cell: Cell, value: &Bound<'_, PyAny>) -> bool {
+    let py = value.py();
+    let integer = value.is_exact_instance_of::<PyInt>().then(|| value.extract::<i64>().ok()).flatten();
+    match (cell, integer) {
+        (Cell::Null, _) => false,
+        (Cell::Integer(given), Some(integer)) => given == integer,
+        (Cell::Text(given), Some(integer)) => given == integer.to_string(),
+        (Cell::Text(given), None) => value.str().is_ok_and(|text| text == given.as_str()),
+        (cell, _) => {
+            let is_same = || object(py, cell)?.bind(py).str()?.as_any().eq(value.str()?);
+            is_same().unwrap_or(false)
+        }
+    }
+}
+
+fn size_of_fields(fields: &[(String, Cell)]) -> usize {
+    fields.iter().map(|(name, cell)| name.len() + size_of_cell(cell)).sum()
+}
+
+/// Estimates the memory of the Python object.
+fn size_of_cell(cell: &Cell) -> usize {
+    let content = match cell {
+        Cell::Text(text) | Cell::Decimal(text) => text.len(),
+        Cell::Bytes(bytes) => bytes.len(),
+        Cell::List(items) => items.iter().map(size_of_cell).sum(),
+        Cell::Object(fields) => size_of_fields(fields),
+        Cell::Null | Cell::Boolean(_) | Cell::Integer(_) | Cell::Double(_) => 0,
+    };
+    VALUE_BYTES + content
 }
 
 fn object(py: Python<'_>, cell: Cell) -> PyResult<Py<PyAny>> {
