@@ -7,6 +7,8 @@ import os
 import pkgutil
 import re
 import tomllib
+from collections.abc import Callable
+from functools import lru_cache
 from pathlib import Path
 from types import UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
@@ -17,6 +19,8 @@ from headwater.connect._connector import Connector
 from headwater.connect._json import dumps
 from headwater.errors import ConfigError, MisuseError
 
+# Evaluating annotations takes milliseconds, and each run validates its connectors several times.
+_hints: Callable[[type], dict[str, Any]] = lru_cache(get_type_hints)
 _TYPES = {
     "postgres-source": "PostgresSource",
     "sql-source": "SqlSource",
@@ -108,7 +112,7 @@ def _connector(settings: dict[str, Any]) -> Connector:
 def validate(connector: Connector) -> None:
     """Checks the settings of a connector against their annotations."""
     try:
-        hints = get_type_hints(type(connector))
+        hints = _hints(type(connector))
     except NameError:
         # The annotations of a user's class may name types that only a type checker imports.
         return
