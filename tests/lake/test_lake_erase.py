@@ -466,3 +466,43 @@ def test_a_number_in_another_spelling(directory: Lake) -> None:
     send_text(directory, *(f'{{"n": "x", "after": {{"id": {id}}}}}' for id in ("7.0", "0.7e1", '"07"', "7.01")))
     directory.export()
     assert lake.erase(directory.to, "id = 7").rows == 2
+
+
+def check_counts(table: Lake, counts: dict[str, int | str]) -> None:
+    """Each filter matches that many rows, or is refused with that message."""
+    for text, expected in counts.items():
+        if isinstance(expected, int):
+            assert lake.erase(table.to, text, dry_run=True).rows == expected, text
+        else:
+            with pytest.raises(MisuseError, match=expected):
+                lake.erase(table.to, text, dry_run=True)
+
+
+@pytest.mark.parametrize("key_format", ["bytes", "string"])
+def test_naming_the_record_columns_of_a_table_without_fields(directory: Lake, key_format: str) -> None:
+    send_text(directory, '{"id": 1}', '{"id": 2, "key": "a"}', key="ann")
+    directory.export(value_format="bytes", key_format=key_format)
+    counts = {"__offset = 0": 1, "__timestamp > 2020-01-01T00:00:00Z": 2, "__partition = 0 and id = 1": 1}
+    check_counts(directory, counts | {"$.key = a": 1})
+    if key_format == "bytes":
+        check_counts(directory, {"key = ann": "write `__key` for the column", f"__topic = {directory.topic}": 2})
+    else:
+        check_counts(directory, {"__topic = x": "no column"})
+
+
+def test_naming_what_a_hash_hides(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HEADWATER_HASH_SECRET", "a secret of some length")
+    send_text(directory, '{"id": 7, "ok": true, "ids": [1, 2], "by": {"7": "a"}}', key='{"id": 7}')
+    send_text(directory, '{"id": "7.0"}', key='"ann"')
+    directory.export(hash=["__key", "id", "ok", "ids", "by.7"])
+    inside = dict.fromkeys(["__key.id != 7", "__key.id = 7", "__key.id = null"], "inside a hashed")
+    spellings = {"ok != True": "write `true`", "id != 7.0": "write `7`", 'id = "7.0"': 1, "ok = true": 1}
+    check_counts(directory, inside | spellings | {"__key = ann": 1, "ids.1 = 2": 1, "by.7 = a": 1})
+
+
+def test_naming_unusual_columns(directory: Lake) -> None:
+    directory.send([{"a.b": 1, "by": {"7": "a"}, "Email": EMAIL}, BOB | {"items": [1, {"id": 2}]}])
+    directory.export()
+    paths = {"a.b = 1": 1, '"a.b" = 1': 1, "by.7 = a": 1, "by.8 != a": "no column", "items.id = 2": 1}
+    headers = {"__headers.value = v": 2, "__headers.value != v": 0, "__headers.value ~ v": "has bytes"}
+    check_counts(directory, paths | headers | {f"$.{OF_ANN}": 1, f"$.email != {EMAIL}": 1})

@@ -10,11 +10,10 @@ commit if only the deleted rows had a value in it.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from headwater._headwater import FieldFilter, TableRows
 from headwater._process.extras import require
 from headwater._runtime.waits import interruptible, watched
 from headwater.errors import MisuseError, StorageError
@@ -25,10 +24,9 @@ from headwater.lake._formats.detection import Location, open_existing
 from headwater.lake._messages import log
 from headwater.lake._rules.names import ADDRESS, address_fields
 from headwater.lake._rules.schema import without_fields
-from headwater.lake._state.rules import filtered_field
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import storage_errors
-from headwater.lake._tables.commit import Commit, commit_nothing, committing
+from headwater.lake._tables.commit import commit_nothing, committing
 from headwater.lake._tables.file_writer import Encoding
 from headwater.lake._tables.files import DataFile
 from headwater.lake._tables.stored_rows import Readers
@@ -38,6 +36,7 @@ if TYPE_CHECKING:
     from headwater.lake._erase.matching import Matcher
 
 _SHOWN_RECORDS = 5
+_UNCLEAR_HINT = 'name a part of each: to erase it, use the filter `$ ~ "TEXT"`; to keep it, add `and $ != "TEXT"`'
 
 
 @dataclass(frozen=True)
@@ -94,15 +93,17 @@ def erase(
         with interruptible(), storage_errors():
             opened, _ = open_existing(table, catalog, storage_options)
             eraser = _Eraser(opened, filter)
-            if dry_run:
-                found = until_no_conflict(opened, eraser.find)
-            else:
-                prune(opened)
-                found = eraser.erase(purge=purge)
+            found = until_no_conflict(opened, eraser.find) if dry_run else eraser.erase(purge=purge)
             rows = sum(found.rows.values())
-            _check_none_is_unclear(found, f"the rows that match {'would be' if dry_run else 'are'} erased ({rows:,})")
-            if opened.state and not dry_run:
-                _check_address_is_gone(opened.state, filter)
+            if found.unclear:
+                raise MisuseError(
+                    f"the rows that match {'would be' if dry_run else 'are'} erased ({rows:,}), but raw records remain "
+                    f"({len(found.unclear):,}) that have a value of the filter, though not as a field: "
+                    + ", ".join(map(repr, found.unclear[:_SHOWN_RECORDS])),
+                    hint=_UNCLEAR_HINT,
+                )
+            if opened.state and not dry_run and ADDRESS.fullmatch(address := found.matcher.only_value):
+                _check_address_is_gone(opened.state, address)
             return Erasure(rows, len(found.rows), has_history=opened.lists_files and (dry_run or not purge))
 
     return watched("erase", erase_all, log)
@@ -111,6 +112,7 @@ def erase(
 class _Found(NamedTuple):
     """What an erasure must change in one version of the table."""
 
+    matcher: Matcher
     # The number of matching rows in each file that has any.
     rows: dict[DataFile, int]
     # The fields to drop: those named after an email address in which no remaining row has a value.
@@ -128,16 +130,6 @@ class _InFile(NamedTuple):
     unclear: list[bytes]
 
 
-def _check_none_is_unclear(found: _Found, outcome: str) -> None:
-    if found.unclear:
-        shown = ", ".join(map(repr, found.unclear[:_SHOWN_RECORDS]))
-        raise MisuseError(
-            f"{outcome}, but raw records remain ({len(found.unclear):,}) that have a value of the filter, "
-            f"though not as a field: {shown}",
-            hint='name a part of each: to erase it, use the filter `$ ~ "TEXT"`; to keep it, add `and $ != "TEXT"`',
-        )
-
-
 class _Eraser:
     def __init__(self, table: Table, filter: str) -> None:
         self._table = table
@@ -151,14 +143,11 @@ class _Eraser:
             raise MisuseError(f"the table `{self._table.name}` was deleted")
         return self._table.state
 
-    def _matcher(self) -> Matcher:
-        from headwater.lake._erase.matching import Matcher
-
-        return Matcher(self._filter, self._state)
-
     def find(self) -> _Found:
         """Searches the loaded version."""
-        matcher = self._matcher()
+        from headwater.lake._erase.matching import Matcher
+
+        matcher = Matcher(self._filter, self._state)
         addresses = address_fields(self._state.fields)
         files = self._table.files()
         for file in files:
@@ -168,7 +157,7 @@ class _Eraser:
         used = {path for file in files for path in self._searched[file].used_fields}
         fields = {names for path, names in addresses.items() if path not in used}
         unclear = [raw for file in files for raw in self._searched[file].unclear]
-        return _Found(rows, fields, files if fields else list(rows), unclear)
+        return _Found(matcher, rows, fields, files if fields else list(rows), unclear)
 
     def _search(self, file: DataFile, matcher: Matcher, columns_with_addresses: set[str]) -> _InFile:
         from headwater.lake._rules.fields import fields_with_values
@@ -187,6 +176,7 @@ class _Eraser:
 
     def erase(self, *, purge: bool) -> _Found:
         table = self._table
+        prune(table)
         found = change_newest(table, self._attempt)
         if purge:
             self._purge()
@@ -212,7 +202,8 @@ class _Eraser:
         with committing(table, without_fields(self._state, fields), Encoding(1)) as commit:
             while pending := [file for file in found.files if file not in rewritten]:
                 commit.remove(pending)
-                commit.append(self._remaining(commit, pending))
+                batches = (rows for file in pending for rows in commit.readers.fields(file, self._state))
+                commit.append(others for others, _ in map(found.matcher.without_matches, batches))
                 rewritten.update(pending)
                 table.refresh()
                 table.recover()
@@ -222,13 +213,6 @@ class _Eraser:
                     raise ConflictError
             commit.rebase(without_fields(self._state, fields).with_deleted_rows_in(file.folder for file in found.rows))
         return found
-
-    def _remaining(self, commit: Commit, files: list[DataFile]) -> Iterator[TableRows]:
-        matcher = self._matcher()
-        for file in files:
-            for rows in commit.readers.fields(file, self._state):
-                others, _ = matcher.without_matches(rows)
-                yield others
 
     def _purge(self) -> None:
         """Deletes the earlier versions, and the files that no version lists."""
@@ -254,15 +238,8 @@ class _Eraser:
         commit_nothing(self._table)
 
 
-def _check_address_is_gone(state: State, filter: str) -> None:
-    """Raises a `MisuseError` if the filter is one email address, and the table's metadata still has it."""
-    (_, operator, address, _), *others = FieldFilter(filter).conditions
-    if (
-        any(filtered_field(path) for path, *_ in others)
-        or operator not in ("=", "==")
-        or not ADDRESS.fullmatch(address)
-    ):
-        return
+def _check_address_is_gone(state: State, address: str) -> None:
+    """Raises a `MisuseError` if the table's metadata still has an erased email address."""
     for names in address_fields(state.fields).values():
         if mentions(names[-1], address):
             path = ".".join(map(json.dumps, names))

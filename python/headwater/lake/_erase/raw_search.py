@@ -81,17 +81,13 @@ def mentions(text: str, word: str) -> bool:
     return bool(re.search(rb"(?<![\w.@-])%s(?![\w@-]|\.\w)" % re.escape(wanted), plain))
 
 
-def has_field(raw: bytes, field: Sequence[str]) -> Match:
-    """Returns whether `field` has a value that is not null."""
-    values = _values(raw.decode("utf-8-sig", "replace"))
-    name = field[-1].casefold()
-    named = [each for each in values if name in map(str.casefold, filter(None, each.path))]
-    return max([_in_unknown_text(values, name), *(each.is_in(field) for each in named)])
-
-
-def has_value(raw: bytes, field: Sequence[str], text: str) -> Match:
-    """Returns whether `field` has the value `text`."""
-    values = _values(raw.decode("utf-8-sig", "replace"))
+def search(raw: bytes | None, field: Sequence[str], text: str | None) -> Match:
+    """Returns whether `field` has the value `text`, or without a text, any value but null."""
+    values = _values(raw.decode("utf-8-sig", "replace")) if raw else []
+    if text is None:
+        name = field[-1].casefold()
+        named = [each for each in values if name in map(str.casefold, filter(None, each.path))]
+        return max([_in_unknown_text(values, name), *(each.is_in(field) for each in named)])
     spellings: list[object] = [text]
     with suppress(*_NOT_DECODABLE):
         if isinstance(number := _decode(text), Decimal):
