@@ -406,6 +406,17 @@ def test_a_field_that_moves_stops_the_table(directory: Lake, later: dict[str, An
     assert EMAIL.encode() not in stored_bytes(directory.to)
 
 
+@pytest.mark.parametrize("name", ["_ssn", "__ssn", "ssn #", "user$ssn"])
+def test_a_name_with_punctuation_is_found_in_other_places(directory: Lake, name: str) -> None:
+    directory.send([{name: "a"}])
+    directory.export(drop=name)
+    directory.send([{"text": json.dumps({name: "b"})}])
+    assert directory.export(dead_letters=f"{directory.topic}-dead").dead_letters == 1
+    directory.send([{"user": {name: "c"}}])
+    with pytest.raises(MisuseError, match="whose name is that of a dropped or hashed field"):
+        directory.export()
+
+
 PHONE = "+47 555 01 234"
 CARD = "4539148803436467"
 USERS = [first + last for first in ("ann", "bob", "eve", "joe", "kim", "liv", "max") for last in "abcdefg"]

@@ -31,11 +31,10 @@ from headwater.lake._rules.names import ADDRESS, rule_error
 from headwater.lake._state.rules import Rules, field_names, field_paths
 from headwater.lake._state.state import State
 
-# A field is only a copy if it repeats this many different short values,
+# A field is a copy if over two thirds of a sample of its values contain a short value, and this many of those differ.
 _VALUES_MIN = 10
-# in over two thirds of a sample of this many of its different values.
 _SAMPLE_SIZE = 75
-# A smaller batch may have too few values, so the records around it are searched too.
+# A smaller batch may have too few values for that.
 ROWS_MIN = 1000
 
 # Reads about this many records of the topic before the new rows, and as many after them.
@@ -50,8 +49,10 @@ def check_no_copies(batch: pa.RecordBatch, state: State, nearby: NearbyRows | No
     _check_addresses(remaining, state.reading.rules)
     remaining = _comparable(remaining, with_keys=True)
     copies = _with_distinctive_values(removed, remaining) or _with_short_values(removed, remaining, _VALUES_MIN)
-    if not copies and nearby and len(batch) < ROWS_MIN and (suspects := _with_short_values(removed, remaining, 1)):
-        for more in in_large_batches(nearby(ROWS_MIN)):
+    if not copies and nearby and len(batch) < ROWS_MIN:
+        # One short value makes a field a suspect, and the records around the batch decide.
+        suspects = _with_short_values(removed, remaining, values_min=1)
+        for more in in_large_batches(nearby(ROWS_MIN)) if suspects else ():
             removed, remaining = _fields(more, state)
             copies |= suspects & _with_short_values(removed, _comparable(remaining, with_keys=True), _VALUES_MIN)
     if copies:
@@ -72,7 +73,7 @@ def _fields(batch: pa.RecordBatch, state: State) -> tuple[list[Field], list[Fiel
     """Returns the removed fields in comparable form, and the stored fields that have no rule."""
     rules = state.reading.rules
     fields = list(walk(batch))
-    # An offset can equal an id, and `checks.py` asks about the key and the headers.
+    # Leave out the record's own columns: an offset can equal an id, and the key and the headers always need a rule.
     stored = field_paths(state.fields) - {*DECODED}
     removed = _comparable([field for field in fields if rules.removes(field.path)], with_keys=False)
     return removed, [field for field in fields if field.path in stored and not rules.applies_to(field.path)]
@@ -185,10 +186,9 @@ def _with_short_values(removed: list[Field], remaining: list[Field], values_min:
 def _repeated(field: Field, values_by_row: dict[int, bytes]) -> set[bytes]:
     """Returns the removed values that a sample of the field contains; none if a third of the sample has none."""
     distinct = pa.table({"row": field.rows, "value": field.values}).group_by("value", use_threads=False)
-    firsts = distinct.aggregate([("row", "min")])
-    sample = (
-        firsts.take(random.Random(0).sample(range(len(firsts)), _SAMPLE_SIZE)) if len(firsts) > _SAMPLE_SIZE else firsts
-    )
+    sample = distinct.aggregate([("row", "min")])
+    if len(sample) > _SAMPLE_SIZE:
+        sample = sample.take(random.Random(0).sample(range(len(sample)), _SAMPLE_SIZE))
     found: set[bytes] = set()
     misses = 0
     for each in sample.to_pylist():

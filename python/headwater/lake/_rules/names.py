@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from headwater._headwater import TableColumns
-from headwater._sources.names import DECODED, KEY_ERRORS, VALUE_ERRORS
+from headwater._sources.names import DECODED, KEY_ERRORS, OPTIONAL_COLUMNS, VALUE_ERRORS
 from headwater.errors import MisuseError
 from headwater.lake._state.rules import Rules, field_names
 
@@ -42,10 +42,10 @@ def new_addresses(rules: Rules, found: TableColumns, stored: TableColumns) -> di
 
 def similar_names(rules: Rules) -> str:
     """Returns a regular expression for Python and Arrow. For `user.email`, it matches `Email` and `e-mail` too."""
-    names = {rule.rpartition(".")[2] for rule in rules.paths}
-    patterns = ["[-_ ]?".join(filter(str.isalnum, name)) for name in sorted(names) if not name.startswith("__")]
+    names = sorted({rule.rpartition(".")[2] for rule in rules.paths} - {*OPTIONAL_COLUMNS, *RAW_COLUMNS})
+    patterns = [*map(re.escape, names), *("[-_ ]?".join(filter(str.isalnum, name)) for name in names)]
     nothing = r"[^\s\S]"
-    return f"(?i:{'|'.join(patterns) or nothing})"
+    return f"(?i:{'|'.join(filter(None, patterns)) or nothing})"
 
 
 def rule_error(problem: str, hint: str | None = CHOICE) -> MisuseError:

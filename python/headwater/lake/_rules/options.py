@@ -55,7 +55,7 @@ def parse_rules(option: _Option, given: str | Sequence[str] | None) -> list[Rule
     rules = []
     for topics, text in (match.groups() for match in map(_SCOPED.fullmatch, texts) if match):
         if option == "filter":
-            FieldFilter(text)
+            FieldFilter(text)  # Checks the syntax.
             rules.append(Rule(option, topics or "*", text, is_optional=False))
         elif path := text.removesuffix("?"):
             require("pyarrow", "lake")
@@ -68,7 +68,7 @@ def parse_rules(option: _Option, given: str | Sequence[str] | None) -> list[Rule
         else:
             raise MisuseError(f"`{option}` needs a field, such as `email` or `shop.*:email`", arguments={option: None})
     if option == "hash" and rules:
-        given_secret()
+        given_secret()  # Fails before anything is read.
     return rules
 
 

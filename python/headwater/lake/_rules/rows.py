@@ -80,19 +80,19 @@ def _reasons(batch: pa.RecordBatch, state: State) -> dict[int, str]:
 def _problems(batch: pa.RecordBatch, state: State) -> Iterator[tuple[pa.Array, str]]:
     rules = state.reading.rules
     found = TableColumns(batch.schema)
-    is_list = hashed_fields(found, rules, state.fields)
+    hashed = hashed_fields(found, rules, state.fields)
     addresses = new_addresses(rules, found, state.fields)
-    private = f"(?:{similar_names(rules)}|{ADDRESS.pattern})"
+    key_pattern = f"(?:{similar_names(rules)}|{ADDRESS.pattern})"
     for field in walk(batch, skips_inside=lambda path: rules.removes(path) or path in addresses):
         path, values, rows = field
-        if path in is_list:
-            has_no_hash = pc.and_(values.is_valid(), spelled(values, is_list=is_list[path]).is_null())
-            kinds = f"{'a list of ' if is_list[path] else ''}text, integers, booleans, dates or bytes"
+        if path in hashed:
+            has_no_hash = pc.and_(values.is_valid(), spelled(values, is_list=hashed[path]).is_null())
+            kinds = f"{'a list of ' if hashed[path] else ''}text, integers, booleans, dates or bytes"
             yield rows.filter(has_no_hash), f"cannot hash `{path}`, which must have {kinds}"
         elif path in addresses:
             yield rows.filter(values.is_valid()), _private_key(".".join(addresses[path][:-1]))
         elif not rules.applies_to(path):
-            yield _rows_with_key(field, private), _private_key(path)
+            yield _rows_with_key(field, key_pattern), _private_key(path)
 
 
 def _private_key(path: str) -> str:

@@ -21,9 +21,8 @@ def columns_after_rules(columns: TableColumns, rules: Rules, stored: TableColumn
     objects = field_paths(columns, of_types=("struct", "map")) - field_paths(stored)
     if path := min(filter(rules.hashes, objects), default=None):
         hint = f"hash its fields, as in `{path}.FIELD`, or drop it"
-        raise MisuseError(
-            f"cannot hash `{path}`, because it has objects, whose keys would stay", hint=hint, arguments={"hash": None}
-        )
+        problem = f"cannot hash `{path}`, because it has objects, whose keys would stay"
+        raise MisuseError(problem, hint=hint, arguments={"hash": None})
     require("pyarrow", "lake")
     from headwater.lake._rules.masking import masked, no_rows
 
