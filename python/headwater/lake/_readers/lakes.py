@@ -41,7 +41,7 @@ class Lake:
             self._is_one_table = has_table(store_at(self.location, storage_options))
         else:
             self._is_one_table = "." in self.location and self._stored_topic(self.location) is not None
-        # The locations in a folder or a namespace that may have a table, with its topic unless the name has a hash.
+        # The topic of each entry of a folder or a namespace, by location. It is None if the name has a hash.
         self._entries = {} if self._is_one_table else self._list()
         if not (self._is_one_table or any(map(self._may_have_table, self._entries))):
             raise MisuseError(f"there is no table at `{self.location}`", hint="`headwater.export` creates it")
@@ -57,7 +57,7 @@ class Lake:
             prefix = f"{self.location}."
             names = table_names(open_catalog(self._catalog, self._storage_options), self.location)
         named = {prefix + name: topic_of_table(name, in_catalog=self._catalog is not None) for name in sorted(names)}
-        # No topic has a table with a name such as `lost+found`.
+        # Leave out the names that an export never gives, such as `lost+found`.
         return {entry: topic for entry, topic in named.items() if topic is None or self._location_of(topic) == entry}
 
     def _may_have_table(self, entry: str) -> bool:

@@ -101,8 +101,8 @@ def _pin_topic(request: Request, stored: StoredFiles) -> tuple[ExportPlan | None
     position = Position({at: offsets.start for at, offsets in ranges.items()}, after_tail.position.topic_id)
     before_head = replace(after_tail, position=position)
     head, state = feed.read_next(table, *feed.resume(before_head, None, ranges.__getitem__, checks_compaction=False))
-    if replace(state, position=after_tail.position, coverage=after_tail.coverage) != after_tail:
-        # The head has changed the columns, so the tail needs them too.
+    has_changed_columns = replace(state, position=after_tail.position, coverage=after_tail.coverage) != after_tail
+    if has_changed_columns:
         tail, state = feed.read_next(table, replace(state, position=before_tail.position), ends)
     return head, tail, state
 
@@ -159,10 +159,10 @@ def _check_rules(plans: Plans, table: Table, records: ExportPlan, state: State) 
             for rows in records.batches(with_records=True):
                 checked_rows(rows, state, partial(nearby_rows, plans, state))
     except (CorruptRecordError, MisuseError) as error:
+        # The hints name options of an export, which a scan does not have.
         if "bad_rows" in error.arguments:
-            raise CorruptRecordError(
-                without_values(error.message), hint=_BAD_ROWS_HINT, arguments=error.arguments
-            ) from None
+            message = without_values(error.message)
+            raise CorruptRecordError(message, hint=_BAD_ROWS_HINT, arguments=error.arguments) from None
         if error.arguments:
             hint = "an export stops at such records too, and names the choices; `start` or `end` can leave them out"
             raise type(error)(error.message, hint=hint, arguments={"start": None, "end": None}) from None
@@ -171,15 +171,13 @@ def _check_rules(plans: Plans, table: Table, records: ExportPlan, state: State) 
 
 def _selectable_fields(state: State, tail: ExportPlan) -> TableColumns:
     """Adds the columns that only a scan has."""
+    record = state.record
     fields = state.fields
     if state.reading.columns.chosen is None:
         # A table leaves these out if all its rows have the same value.
-        constant = [
-            name for name in (state.record.key, state.record.topic, state.record.headers) if name not in fields.names
-        ]
-        fields = columns_after_rules(
-            fields.widen(TableColumns(tail.select(constant))), Rules(state.reading.rules.dropped)
-        )
+        absent = [name for name in (record.key, record.topic, record.headers) if name not in fields.names]
+        only_drops = Rules(dropped=state.reading.rules.dropped)
+        fields = columns_after_rules(fields.widen(TableColumns(tail.select(absent))), only_drops)
     if state.reading.rules:
         # The table has no bad rows, but a scan can ask for them. Their raw bytes would have the removed fields.
         fields = fields.widen(select_columns(TableColumns(tail), (VALUE_ERRORS[0], KEY_ERRORS[0])))

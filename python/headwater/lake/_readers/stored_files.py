@@ -103,14 +103,15 @@ class StoredFiles(NamedTuple):
         state = self.state
         if state.coverage.first_offsets is not None or Flaw.REPEATED_OFFSETS in state.coverage.flaws:
             return self
-        in_both = {at: start for at, start in topic_starts.items() if start < state.offsets[at]}
-        lowest = self.lowest_values(state.record.offset, in_both)
+        starts_inside_table = {at: start for at, start in topic_starts.items() if start < state.offsets[at]}
+        lowest = self.lowest_values(state.record.offset, starts_inside_table)
         if lowest is None:
             return self
         firsts = {at: min(offset, lowest.get(at, offset)) for at, offset in state.offsets.items()}
         coverage = state.coverage.beginning_at(firsts)
-        if any(firsts[at] for at in topic_starts) and not any(topic_starts.values()):
-            # The topic has deleted nothing, so the table has only begun late.
+        begins_late = any(firsts[at] for at in topic_starts)
+        if begins_late and not any(topic_starts.values()):
+            # The topic has deleted nothing, so the export has skipped nothing.
             coverage = coverage.without_flaw(Flaw.SKIPPED_RECORDS)
         return self._replace(state=replace(state, coverage=coverage))
 
@@ -122,9 +123,8 @@ class StoredFiles(NamedTuple):
         newest = self.newest()
         missing = set(newest.table.storage.missing([file for file in newest.files if file.path in absent]))
         state = self.state.with_deleted_rows_in(file.folder for file in missing)
-        return self._replace(
-            state=state, files=[file for file in self.files if file not in missing], missing=[*missing]
-        )
+        present = [file for file in self.files if file not in missing]
+        return self._replace(state=state, files=present, missing=[*missing])
 
     def read(self, fields: TableColumns, target: State) -> Iterator[pa.RecordBatch]:
         """Yields all rows, converted to some `fields` of the `target` state.
@@ -151,10 +151,10 @@ class StoredFiles(NamedTuple):
                     raise FileChangedError(message, hint="scan again") from None
                 parts = deque(_in_files(newest.files, [_Part(file, unread), *parts]))
 
-    def lowest_values(self, column: str, low_enough: dict[int, int]) -> dict[int, int] | None:
+    def lowest_values(self, column: str, limits: dict[int, int]) -> dict[int, int] | None:
         """Returns the lowest offset or timestamp of each partition with rows; None if the rows cannot show it.
 
-        The search ends when the partitions of `low_enough` have reached these values, usually in the first file.
+        The search ends once each partition of `limits` has a value at or below its limit, usually in the first file.
         """
         state = self.state
         partition = state.record.partition
@@ -163,9 +163,9 @@ class StoredFiles(NamedTuple):
         lowest: dict[int, int] = {}
         batches = self.read(select_columns(state.fields, (partition, column)), state)
         try:
-            for rows in batches if low_enough else ():
+            for rows in batches if limits else ():
                 lowest = lowered(lowest, rows[partition], rows[column])
-                if all(at in lowest and lowest[at] <= limit for at, limit in low_enough.items()):
+                if all(at in lowest and lowest[at] <= limit for at, limit in limits.items()):
                     break
         except FileChangedError:
             return None

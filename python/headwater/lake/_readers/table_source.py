@@ -121,11 +121,9 @@ class TableSource(ProjectedSource):
     def local_files(self) -> LocalFiles | None:
         """Returns the same rows with files in place of the table; None if it is remote, or the rows need conversion."""
         snapshot = self._snapshot
-        if self.projection.sources != self.columns:
-            # The scan selects nested fields.
-            return None
-        found = local_files(snapshot, needed_fields(self._fields, self._sources(self.projection)))
-        if not found:
+        selects_nested_fields = self.projection.sources != self.columns
+        needed = needed_fields(self._fields, self._sources(self.projection))
+        if selects_nested_fields or not (found := local_files(snapshot, needed)):
             return None
         tail = _pinned_source(self._options, snapshot.with_files([]), self.projection)
         return LocalFiles(found, snapshot.selection, tail, snapshot.result_state.topic, self._derives_tombstones)
@@ -154,29 +152,28 @@ class TableSource(ProjectedSource):
 
     def _select(self, chosen: Sequence[str] | None) -> Projection:
         """Applies the argument `columns`."""
-        state = self._snapshot.result_state
-        exported = state.reading.columns.chosen
         schema = pa.schema(self._fields)
         if self._derives_tombstones:
             schema = schema.append(pa.field(TOMBSTONE, pa.bool_()))
-        on_request = {ACTION, *(state.reading.original_columns if state.reading.has_fields else ())} - {
-            *(exported or ())
-        }
-        names = [
-            name for name in schema.names if name in (*state.fields.names, *ERROR_COLUMNS) and name not in on_request
-        ]
-        if exported is None:
-            names = [name for name in names if name not in METADATA]
-            # Most libraries need at least one column, also for an empty topic.
-            if self._options.include_metadata or not names:
-                names += [name for name in METADATA if name in schema.names]
-            # A table adds new columns at its end, but a scan has all fields first.
-            order = [*state.record, *OPTIONAL_COLUMNS, *ERROR_COLUMNS]
-            names.sort(key=lambda name: order.index(name) if name in order else -1)
-            inferred = self.plan.value_schema if chosen is None and ACTION in schema.names else None
-            if inferred and inferred.has_tombstones and TOMBSTONE not in names:
-                names.append(TOMBSTONE)
-        return Projection(schema, selected(names, chosen, self.record))
+        return Projection(schema, selected(self._default_columns(chosen), chosen, self.record))
+
+    def _default_columns(self, chosen: Sequence[str] | None) -> list[str]:
+        """Returns the `columns` of the export if it has any, and otherwise the columns of a scan of the topic."""
+        state = self._snapshot.result_state
+        available = self._fields.names
+        names = [name for name in available if name in (*state.fields.names, *ERROR_COLUMNS)]
+        on_request = (ACTION, *(state.reading.original_columns if state.reading.has_fields else ()))
+        if (exported := state.reading.columns.chosen) is not None:
+            return [name for name in names if name in exported or name not in on_request]
+        names = [name for name in names if name not in (*on_request, *METADATA)]
+        # Most libraries need at least one column, also for an empty topic.
+        if self._options.include_metadata or not names:
+            names += [name for name in METADATA if name in available]
+        # A table adds new columns at its end, but a scan has all fields first.
+        order = [*state.record, *OPTIONAL_COLUMNS, *ERROR_COLUMNS]
+        names.sort(key=lambda name: order.index(name) if name in order else -1)
+        inferred = self.plan.value_schema if chosen is None and ACTION in available else None
+        return [*names, TOMBSTONE] if inferred and inferred.has_tombstones and TOMBSTONE not in names else names
 
     def _sources(self, projection: Projection) -> list[str]:
         """Returns the columns that the selected ones are computed from."""
