@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import gc
 import json
 import re
 import subprocess
 import sys
+import weakref
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
@@ -18,7 +20,7 @@ import polars as pl
 import pytest
 from headwater import lake
 from headwater.errors import AuthorizationError, CorruptRecordError, HeadwaterError
-from headwater.lake._commits.failures import recording_failures
+from headwater.lake._commits.writer import Writer
 from headwater.lake._formats.detection import open_existing
 from headwater.lake._records.plans import Plans
 from headwater.lake._state.failure import Failure
@@ -186,17 +188,83 @@ def test_a_cluster_that_does_not_answer_fails_the_whole_status(directory: Lake) 
         lake.status(directory.to, address, config={"default.api.timeout.ms": 200})
 
 
+def error_of(table: Lake) -> str | None:
+    return lake.status(table.to, table.target)[0].error
+
+
 def test_an_old_error_is_cleared_after_an_outage(directory: Lake) -> None:
     directory.send(1)
     directory.export()
     table, _ = open_existing(directory.to, None)
     table.set_failure(Failure(directory.topic, "stopped", 0))
+    exporter = lake.Exporter(directory.topic, directory.target, directory.to)
+    try:
+        with patch.object(type(table), "set_failure", side_effect=OSError):
+            exporter.start()
+            exporter.catch_up()
+            assert error_of(directory) == "stopped"
+        exporter.catch_up()
+    finally:
+        exporter.stop()
+    assert error_of(directory) is None
+
+
+def test_a_run_that_ends_before_the_cause_keeps_the_error(directory: Lake) -> None:
+    directory.send([{"v": 1}])
+    before = directory.export().end_offsets
+    directory.send([{"v": "x"}])
+    with pytest.raises(CorruptRecordError):
+        directory.export()
+    directory.export(end=before)
+    assert "field `v`" in str(error_of(directory))
+    directory.export(end=headwater.scan(directory.topic, directory.target).end_offsets, bad_rows="column")
+    assert error_of(directory) is None
+
+
+def test_an_unexpected_error_is_stored_without_its_text(directory: Lake) -> None:
+    directory.send(1)
+    directory.export()
+    directory.send(1)
+    with patch.object(Writer, "commit", side_effect=ValueError("Ann")), pytest.raises(ValueError, match="Ann"):
+        directory.export()
+    assert error_of(directory) == "unexpected `ValueError`"
+
+
+def test_a_refused_hold_is_stored(directory: Lake) -> None:
+    directory.send(2)
+    directory.export(partitions=[0])
+    with pytest.raises(HeadwaterError, match="hold_retention"):
+        headwater.export([directory.topic], directory.target, Path(directory.to).parent, hold_retention=True)
+    assert "hold_retention" in str(error_of(directory))
+
+
+def test_a_denied_lookup_is_stored(directory: Lake) -> None:
+    directory.send(1)
+    directory.export()
+    denied = AuthorizationError("not allowed")
     with (
-        patch.object(table, "set_failure", side_effect=OSError),
-        recording_failures(table, directory.topic, is_unattended=True),
+        patch("headwater.lake._workers.selection.topic_ends", return_value={directory.topic: denied}),
+        patch("headwater.lake._records.feed.start_offsets_of", side_effect=denied),
+        pytest.raises(AuthorizationError),
     ):
-        table.refresh()
-    assert lake.status(directory.to, directory.target)[0].error == "stopped"
-    with recording_failures(table, directory.topic, is_unattended=True):
-        table.refresh()
-    assert lake.status(directory.to, directory.target)[0].error is None
+        headwater.export([directory.topic], directory.target, Path(directory.to).parent)
+    assert error_of(directory) == "not allowed"
+
+
+def test_a_failed_topic_frees_its_rows(directory: Lake) -> None:
+    directory.send(1)
+    held = []
+
+    def fail(*arguments: Any, **options: Any) -> None:
+        rows = pl.DataFrame()
+        held.append(weakref.ref(rows))
+        try:
+            raise ValueError
+        except ValueError:
+            raise CorruptRecordError("bad") from None
+
+    exporter = lake.Exporter([directory.topic], directory.target, Path(directory.to).parent)
+    with patch.object(Writer, "commit", fail), pytest.raises(CorruptRecordError):
+        exporter.catch_up()
+    gc.collect()
+    assert [each() is None for each in held] == [True]

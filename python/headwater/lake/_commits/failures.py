@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
+from headwater._runtime.worker import is_temporary
 from headwater.errors import HeadwaterError, MisuseError
 from headwater.lake._records.engine_text import without_values
 from headwater.lake._rules.names import ADDRESS
@@ -19,19 +20,20 @@ _QUOTED = re.compile(r"""(?<= )(?:'.*'|".*")""")
 
 @contextmanager
 def recording_failures(table: Table, topic: str, *, is_unattended: bool) -> Iterator[None]:
-    """Stores the error of a round, until a later round succeeds. `is_unattended` says that no user sees it at once."""
+    """Stores a lasting error of its body. `is_unattended` says that no user sees it at once."""
     try:
         yield
-    except HeadwaterError as error:
+    except Exception as error:
         # For a user who sees the error, a wrong argument or a failed first export is not a stopped table.
         has_stopped = is_unattended or (table.state and not isinstance(error, MisuseError))
-        if has_stopped and not error.retriable:
-            _store(table, topic, ADDRESS.sub("…", _QUOTED.sub("…", without_values(error.message))))
+        if has_stopped and not is_temporary(error):
+            # The text of another library's error could have values anywhere.
+            message = error.message if isinstance(error, HeadwaterError) else f"unexpected `{type(error).__name__}`"
+            store_failure(table, topic, ADDRESS.sub("…", _QUOTED.sub("…", without_values(message))))
         raise
-    _store(table, topic, None)
 
 
-def _store(table: Table, topic: str, message: str | None) -> None:
+def store_failure(table: Table, topic: str, message: str | None) -> None:
     """Stores a message, or removes it. That is only a report, so it is left out if the table cannot be written."""
     with suppress(HeadwaterError, OSError):
         if message is not None:

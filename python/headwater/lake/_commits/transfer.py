@@ -19,7 +19,7 @@ from headwater._process import user_warnings
 from headwater._runtime.checkpoints import warn_of_loss
 from headwater._runtime.waits import interruptible, sleep
 from headwater.lake._commits import checks
-from headwater.lake._commits.failures import recording_failures
+from headwater.lake._commits.failures import recording_failures, store_failure
 from headwater.lake._commits.maintenance import Maintenance
 from headwater.lake._commits.positions import RunBounds, commit_ends, end_offsets, resolve_bounds
 from headwater.lake._commits.retention import prune
@@ -97,11 +97,10 @@ class Transfer:
 
     def open(self) -> Table:
         """Returns the table, which may not exist yet."""
-        settings = self.settings
-        read = settings.read
+        read = self.settings.read
         if self._table is None:
             with interruptible(), storage_errors():
-                self._table = open_table(settings.to, settings.write.format, read.catalog, read.storage_options)
+                self._table = open_table(self.settings.to, self.options.format, read.catalog, read.storage_options)
         return self._table
 
     def close(self) -> None:
@@ -121,11 +120,10 @@ class Transfer:
         """Returns where the export would continue, also if it cannot load its table."""
         plans = self._feed.plans
         state = self._table.state if self._table else None
-        if state and state.topic == self.topic:
-            plan = plans.plan(Reading(rows=Rows(state.reading.rows.partitions)), state.position.checkpoint)
-        else:
-            plan = plans.plan(Reading(rows=Rows(plans.given.rows.partitions)), self.settings.read.start)
-        return start_offsets_of(plan)
+        if not state or state.topic != self.topic:
+            return start_offsets_of(plans.plan(Reading(rows=Rows(plans.given.rows.partitions)), plans.options.start))
+        reading = Reading(rows=Rows(state.reading.rows.partitions))
+        return start_offsets_of(plans.plan(reading, state.position.checkpoint))
 
     def catch_up(self, *, is_following: bool) -> None:
         """Commits the records that exist now, and then maintains the table."""
@@ -141,6 +139,9 @@ class Transfer:
                     _report_unstored(table.state, state, self.progress.end_offsets)
             self._caught_up = state
             self._maintenance.end_round(table, state, is_following=is_following)
+        # With offsets as `end`, a run that has committed nothing may have ended before what stops the table.
+        if self.progress.commits or self.settings.read.end in (None, "latest") or state.reading.rows.times[1]:
+            store_failure(table, self.topic, None)
 
     def _overwrite(self, table: Table, is_following: bool) -> State:
         checks.check_keeps_rules(table, self._feed.plans.given)
@@ -217,21 +218,15 @@ class Transfer:
         # A single commit makes a first local export complete or absent, and infers its types from all records.
         takes_all = table.state is None and table.scratch and not (is_following or self._commit_records)
         ends = commit_ends(self._feed.plans, state, goal, sys.maxsize if takes_all else self.records_max)
-        self._writer.commit(
-            self._feed,
-            table,
-            state,
-            ends,
-            is_last=not (is_following or total_lag(ends, goal)),
-            first_day=self._maintenance.first_day or date.min,
-            location=self.open().name,
-        )
+        is_last = not (is_following or total_lag(ends, goal))
+        first_day = self._maintenance.first_day or date.min
+        location = self.open().name
+        self._writer.commit(self._feed, table, state, ends, is_last=is_last, first_day=first_day, location=location)
 
 
 def _needs_commit(table: Table, state: State) -> bool:
     """Returns whether a table needs a commit even if it gets no records."""
-    if table.state:
-        stored = table.state
+    if stored := table.state:
         has_changed = (stored.position, stored.group) != (state.position, state.group)
         return bool(table.gap) or has_changed or stored.reading.rules != state.reading.rules
     # If the options name inferred fields, the table can only be created when a record has them.

@@ -26,16 +26,15 @@ class DeadLetters:
         self._sending = threading.Lock()
 
     def send(self, records: list[BadRecord]) -> None:
-        topic = self._topic
         limit = self._clients.request_bytes(DEAD_LETTER_BYTES_MAX)
-        with waiting(f"the topic `{topic}`"), self._sending, sending_dead_letters():
+        with waiting(f"the topic `{self._topic}`"), self._sending, sending_dead_letters():
             if self._producer is None:
                 with self._clients.admin() as admin:
-                    ensure_topic(admin, topic, None, {"max.message.bytes": limit})
+                    ensure_topic(admin, self._topic, None, {"max.message.bytes": limit})
                 self._producer = self._clients.producer(max_request_size=limit, buffer_memory=2 * limit)
             try:
                 for record in records:
-                    self._producer.produce(topic, **dead_letter(record, limit - OVERHEAD_BYTES)._asdict())
+                    self._producer.produce(self._topic, **dead_letter(record, limit - OVERHEAD_BYTES)._asdict())
                 self._producer.flush()
             except BaseException:
                 self.close()

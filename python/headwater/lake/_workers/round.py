@@ -8,6 +8,7 @@ from headwater._clients.types import Offsets
 from headwater._runtime.waits import interruptible
 from headwater._runtime.worker import Worker, is_temporary
 from headwater.errors import MisuseError
+from headwater.lake._commits.failures import recording_failures
 from headwater.lake._commits.transfer import Transfer
 from headwater.lake._messages import log, name_topic_in_messages
 from headwater.lake._records.feed import check_topic
@@ -38,7 +39,7 @@ class Round(Worker):
         if self._transfer.settings.is_one_of_many:
             name_topic_in_messages(self.name)
         if self._group_to_claim:
-            self._transfer.retention_group = _choose_retention_group(self._transfer, self._group_to_claim)
+            self._transfer.retention_group = self._choose_group(self._group_to_claim)
         else:
             self._transfer.catch_up(is_following=self.is_following)
             self.has_caught_up = True
@@ -53,20 +54,21 @@ class Round(Worker):
             self.is_over = True
             self._on_end()
 
-
-def _choose_retention_group(transfer: Transfer, default: str) -> str:
-    """Returns the user's group, or else the table's own, or else `default`. The table must read the whole topic."""
-    # Load the newest version.
-    transfer.close()
-    table = transfer.open()
-    stored = table.state
-    if stored and not (transfer.options.overwrite and table.can_overwrite):
-        _check_can_hold(stored, transfer.topic)
-    earlier = stored.group if stored and stored.topic == transfer.topic else None
-    group = transfer.options.group or earlier or default
-    if earlier not in (None, group):
-        log.warning("the table no longer commits to the group `%s`, so remove that from `retention.groups`", earlier)
-    return group
+    def _choose_group(self, default: str) -> str:
+        """Returns the user's group, or else the table's own, or else `default`. The table must read the whole topic."""
+        transfer = self._transfer
+        # Load the newest version.
+        transfer.close()
+        table = transfer.open()
+        stored = table.state
+        with recording_failures(table, self.name, is_unattended=self.is_following or transfer.settings.is_one_of_many):
+            if stored and not (transfer.options.overwrite and table.can_overwrite):
+                _check_can_hold(stored, self.name)
+        old = stored.group if stored and stored.topic == self.name else None
+        group = transfer.options.group or old or default
+        if old not in (None, group):
+            log.warning("the table no longer commits to the group `%s`, so remove that from `retention.groups`", old)
+        return group
 
 
 def _check_can_hold(stored: State, topic: str) -> None:

@@ -88,8 +88,7 @@ class TopicExport:
 
     @property
     def _ends(self) -> Offsets | None:
-        found = self._found
-        return found if isinstance(found, Offsets) else None
+        return found if isinstance(found := self._found, Offsets) else None
 
     def note(self, found: Found) -> None:
         """Takes the result of a lookup. If that has failed before, the cause of a failure is probably gone too."""
@@ -126,9 +125,10 @@ class TopicExport:
 
     def begin_round(self, *, is_following: bool, on_end: Callable[[], object]) -> None:
         self.began_at = time.monotonic()
-        if isinstance(self._found, Exception) and not self._is_alone:
-            # A round would wait for the same answer, and keep its thread from the other topics.
-            self._fail(self._found, self._failure.unread if self._failure else None)
+        found = self._found
+        if not self._is_alone and isinstance(found, Exception) and (is_temporary(found) or is_missing_topic(found)):
+            # A round would wait for the same answer, and keep its thread from the others. It stores any other error.
+            self._fail(found, self._failure.unread if self._failure else None)
             return
         self._round_goals = set(self.goals)
         self._round_ends = self._ends
@@ -162,8 +162,8 @@ class TopicExport:
         elif self._is_alone or not last:
             log.warning("%s: retrying in %.1f s: %s", self.name, pause, error)
         if not (is_lasting and self._is_alone):
-            # The frames of the error would keep the rows of the failed commit in memory.
-            error = error.with_traceback(None)
+            # The frames of the error and of its causes would keep the rows of the failed commit in memory.
+            error.__traceback__ = error.__context__ = error.__cause__ = None
         self._failure = LastFailure(error, is_lasting, time.monotonic() + pause, failures + 1, commits, unread)
 
     def _is_temporary(self, error: BaseException) -> bool:
@@ -191,10 +191,9 @@ class TopicExport:
         """Other threads also call this."""
         round = self.round
         failure = self._failure
+        state = "running" if self.has_loaded else "starting"
         if failure:
             state = "failed" if failure.is_lasting else "retrying"
-        else:
-            state = "running" if self.has_loaded else "starting"
         return replace(
             self.transfer.progress,
             lag=self._lag(),

@@ -36,8 +36,7 @@ class TopicExports(ABC):
         self._on_commit = on_commit
         self.settings = self._shared(settings)
         self.groups = Groups(settings, self.settings.cluster, expects_more=bool(selection.patterns))
-        dead_letters = settings.write.dead_letters
-        self._dead_letters = DeadLetters(settings.clients, dead_letters) if dead_letters else None
+        self._dead_letters = DeadLetters(settings.clients, name) if (name := settings.write.dead_letters) else None
         self.by_name: dict[str, TopicExport] = {}
 
     def _shared(self, given: Settings) -> Settings:
