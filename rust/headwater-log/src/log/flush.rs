@@ -153,7 +153,7 @@ impl Log {
         let state = self.0.state();
         let segment = Arc::clone(&state.active);
         let range = segment.durable()..segment.size();
-        let others_changed = state.epochs_dirty
+        let others_changed = (state.epochs_dirty && state.may_have_epoch_file)
             || state.dir_changes != state.dir_changes_synced
             || !state.unsynced.is_empty()
             || !state.unsynced_snapshots.is_empty()
@@ -304,7 +304,8 @@ impl Log {
     }
 
     fn take_work(&self, include_active: bool) -> Work {
-        let state = self.0.state();
+        let mut state = self.0.state();
+        state.may_have_epoch_file |= state.epochs_dirty;
         let published = self.0.published();
         let target = if include_active { published.log_end } else { published.active_base };
         let needs_sync = published.synced < target;

@@ -79,6 +79,9 @@ pub(super) struct State {
     pub(super) epochs: EpochCache,
     /// Whether `leader-epoch-checkpoint` is out of date.
     pub(super) epochs_dirty: bool,
+    /// Whether that file may exist. Without it, recovery rebuilds the epochs from the batches, so the first records of
+    /// a new log need not wait for it.
+    pub(super) may_have_epoch_file: bool,
     /// Sealed segments that are not on stable storage yet, oldest first.
     pub(super) unsynced: Vec<Arc<Segment>>,
     /// Segments that retention has removed from the log, but possibly not from the disk yet.
@@ -207,6 +210,7 @@ impl Inner {
                 draft: Draft::default(),
                 epochs: loaded.epochs,
                 epochs_dirty: loaded.unflushed.epochs,
+                may_have_epoch_file: loaded.unflushed.has_epoch_file,
                 unsynced: loaded.unflushed.segments,
                 pending_deletion: Vec::new(),
                 unsynced_snapshots: loaded.unflushed.snapshots,

@@ -87,6 +87,8 @@ pub(crate) struct Unflushed {
     pub(crate) snapshots: Vec<(i64, Arc<[u8]>)>,
     /// Whether `leader-epoch-checkpoint` must be written.
     pub(crate) epochs: bool,
+    /// Whether that file exists.
+    pub(crate) has_epoch_file: bool,
     /// Whether files may have been created or removed in the folder since it was last synced.
     pub(crate) dir_needs_sync: bool,
 }
@@ -192,6 +194,7 @@ pub(crate) fn load(
         segments: unsynced.map(|opened| Arc::clone(&opened.segment)).collect(),
         snapshots: Vec::new(),
         epochs: false,
+        has_epoch_file: false,
         dir_needs_sync: !hints.clean_shutdown,
     };
     let mut loaded = LoadedLog {
@@ -393,7 +396,9 @@ fn load_state(
     }
     replay_tail(context, loaded, if known_epochs { snapshot_offset } else { -1 })?;
     loaded.epochs.truncate_from_start(loaded.log_start);
-    loaded.unflushed.epochs = text.is_none_or(|text| text != loaded.epochs.encode());
+    loaded.unflushed.has_epoch_file = text.is_some();
+    loaded.unflushed.epochs =
+        text.map_or(loaded.epochs.latest().is_some(), |text| text != loaded.epochs.encode());
     Ok(())
 }
 
@@ -403,7 +408,8 @@ fn replay_tail(context: &Context, loaded: &mut LoadedLog, from: i64) -> Result<(
     let snapshot_offset = loaded.snapshot_offset;
     let first = super::Inner::floor(&loaded.segments, from).unwrap_or(0);
     for segment in loaded.segments.iter().skip(first) {
-        if segment.base_offset() > snapshot_offset {
+        // At offset 0, there are no producers yet.
+        if segment.base_offset() > snapshot_offset.max(0) {
             loaded.unflushed.snapshots.push((segment.base_offset(), loaded.producers.to_snapshot().into()));
         }
         replay(context, std::slice::from_ref(segment), from, loaded.log_end, |segment, header, view| {

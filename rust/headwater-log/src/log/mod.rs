@@ -86,10 +86,11 @@ impl Log {
         config: LogConfig,
         hints: OpenHints,
     ) -> Result<(Log, RecoveryReport), OpenError> {
-        repair::prepare_folder(&context, folder, &identity)?;
+        let is_new_folder = repair::create_folder(&context, folder)?;
+        repair::mark_folder(&context, folder, &identity)?;
         finish_interrupted(context.env.disk(), folder).map_err(|error| read_failed(folder, error))?;
         let mut loaded = load(&context, folder, &config, hints)?;
-        repair::apply(&context, &mut loaded)?;
+        repair::apply(&context, &mut loaded, is_new_folder)?;
         let report = std::mem::take(&mut loaded.report);
         let is_new = loaded.repairs.create;
         let log = Log::from_loaded(context, identity, config, hints, loaded);

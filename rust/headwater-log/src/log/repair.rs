@@ -19,17 +19,20 @@ use crate::folder::{FolderMetadata, METADATA_FILE, TRUNCATION_FILE};
 use crate::replacement::ignore_missing;
 use crate::segment::Segment;
 
-/// Creates the folder if it is missing, and compares or writes the topic id.
-pub(super) fn prepare_folder(
-    context: &Context,
-    folder: &Path,
-    identity: &LogIdentity,
-) -> Result<(), OpenError> {
+/// Durably creates the folder if it is missing, and returns whether it was.
+pub(super) fn create_folder(context: &Context, folder: &Path) -> Result<bool, StorageError> {
     let disk = context.env.disk();
-    if !disk.exists(folder).map_err(|error| read_failed(folder, error))? {
+    let is_missing = !disk.exists(folder).map_err(|error| read_failed(folder, error))?;
+    if is_missing {
         crashsafe::create_dir_all(disk, folder)
             .map_err(|error| context.write_failed(folder, "create", error))?;
     }
+    Ok(is_missing)
+}
+
+/// Compares or writes the topic id.
+pub(super) fn mark_folder(context: &Context, folder: &Path, identity: &LogIdentity) -> Result<(), OpenError> {
+    let disk = context.env.disk();
     let expected = identity.topic_id;
     if expected.is_zero() {
         return Ok(());
@@ -53,7 +56,11 @@ pub(super) fn prepare_folder(
 }
 
 /// Writes the repairs to disk.
-pub(super) fn apply(context: &Context, loaded: &mut LoadedLog) -> Result<(), StorageError> {
+pub(super) fn apply(
+    context: &Context,
+    loaded: &mut LoadedLog,
+    is_new_folder: bool,
+) -> Result<(), StorageError> {
     if has_cut_damage(context, loaded) {
         loaded.report.is_incomplete = true;
         if let Err(error) = mark_incomplete(context.env.disk(), &loaded.folder) {
@@ -96,8 +103,10 @@ pub(super) fn apply(context: &Context, loaded: &mut LoadedLog) -> Result<(), Sto
         segment.sync_indexes(context)?;
     }
     if repairs.create {
-        // If a crash undid the removal of old snapshots, the new log would have producers without batches.
-        context.try_sync_dir(&folder)?;
+        if !is_new_folder {
+            // If a crash undid the removal of old snapshots, the new log would have producers without batches.
+            context.try_sync_dir(&folder)?;
+        }
         loaded.active = Arc::new(Segment::create(context, &folder, loaded.log_start)?);
         loaded.segments = vec![Arc::clone(&loaded.active)];
     }

@@ -263,6 +263,7 @@ impl Log {
     fn record_truncation(&self, state: &mut State, end: i64) -> Result<(), StorageError> {
         let mut epochs = state.epochs.clone();
         let is_outdated = epochs.truncate_from_end(end) || state.epochs_dirty;
+        state.may_have_epoch_file |= is_outdated;
         self.lower_recovery_point(end, || if is_outdated { self.write_epochs(&epochs) } else { Ok(()) })?;
         state.epochs = epochs;
         state.epochs_dirty = false;

@@ -152,7 +152,8 @@ fn epochs(disk: &Disk, folder: &Path, report: &mut VerifyReport) -> io::Result<O
     match read_text(disk, &path)?.as_deref().map(EpochCache::decode) {
         Some(Ok(epochs)) => return Ok(Some(epochs)),
         Some(Err(error)) => report.error(&path, None, error.to_string()),
-        None => report.note(&path, None, "missing"),
+        // A new log has none, and a start rebuilds it.
+        None => {}
     }
     Ok(None)
 }

@@ -416,7 +416,11 @@ async fn journaled(env: &SimEnv) -> (SimEnv, Vec<u8>, PathBuf) {
     let (directory, _) = start(env, "/data").await;
     let create = |index| directory.create_log(LogIdentity::new("flights", TOPIC_ID, index), small()).unwrap();
     let logs = [create(0), create(1)];
-    for log in logs.iter().cycle().take(8) {
+    for log in &logs {
+        append(log).unwrap();
+        log.flush().unwrap();
+    }
+    for log in logs.iter().cycle().take(6) {
         append(log).unwrap();
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

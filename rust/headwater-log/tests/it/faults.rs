@@ -247,9 +247,11 @@ fn a_failed_flush_is_retried_while_other_logs_are_busy() {
         };
         let waiting = create(0);
         let busy = create(1);
+        append(&waiting).unwrap();
+        waiting.flush().unwrap();
         let full = Fault::new(Operation::Write, ErrorKind::StorageFull);
         env.disk().fail(full.on("flights-0/leader-epoch-checkpoint"));
-        append(&waiting).unwrap();
+        waiting.append_as_leader(batch(1000, 10), 9, Origin::Client, 0).unwrap();
         for _ in 0..30 {
             append(&busy).unwrap();
             tokio::time::sleep(Duration::from_millis(100)).await;

@@ -108,7 +108,9 @@ fn the_format_has_not_changed() {
         let count = [golden(), golden().join(FOLDER)]
             .iter()
             .flat_map(|folder| fs::read_dir(folder).unwrap())
-            .filter(|entry| entry.as_ref().unwrap().path().is_file())
+            .map(|entry| entry.unwrap().path())
+            // A log needs no snapshot at offset 0.
+            .filter(|path| path.is_file() && !path.ends_with("00000000000000000000.snapshot"))
             .count();
         assert_eq!(made.len(), count, "{:?}", made.iter().map(|(name, _)| name).collect::<Vec<_>>());
         for (name, bytes) in &made {

@@ -25,7 +25,9 @@ fn create(directory: &LogDir, partition: i32) -> Log {
 /// Creates partition 0 with three batches, which were flushed one by one: the last two are only in the journal.
 async fn create_journaled(directory: &LogDir) -> Log {
     let log = create(directory, 0);
-    for _ in 0..3 {
+    append(&log).unwrap();
+    log.flush().unwrap();
+    for _ in 0..2 {
         append(&log).unwrap();
         wait_for_flusher().await;
     }
@@ -37,16 +39,47 @@ fn all_partitions_share_one_fsync() {
     sim::run(1, |env| async move {
         let (directory, _) = start(&env).await;
         let logs: Vec<_> = (0..20).map(|partition| create(&directory, partition)).collect();
-        // The first flush of a log also writes its leader epochs.
-        logs.iter().for_each(|log| _ = append(log).unwrap());
-        wait_for_flusher().await;
-        let before = env.disk().counters().calls(Operation::Sync);
-        logs.iter().for_each(|log| _ = append(log).unwrap());
-        wait_for_flusher().await;
-        assert!(logs.iter().all(|log| log.flushed() == 20));
-        assert!(logs.iter().all(|log| log.recovery_point() == 10));
-        assert_eq!(env.disk().counters().calls(Operation::Sync) - before, 1);
+        for round in 1..=2 {
+            let before = env.disk().counters().calls(Operation::Sync);
+            logs.iter().for_each(|log| _ = append(log).unwrap());
+            wait_for_flusher().await;
+            assert!(logs.iter().all(|log| log.flushed() == 10 * round && log.recovery_point() == 0));
+            assert_eq!(env.disk().counters().calls(Operation::Sync) - before, 1);
+        }
     });
+}
+
+#[test]
+fn a_new_log_takes_four_syncs() {
+    sim::run(1, |env| async move {
+        let (directory, _) = start(&env).await;
+        let syncs = || [Operation::Sync, Operation::SyncDir].map(|one| env.disk().counters().calls(one));
+        let [files, folders] = syncs();
+        create(&directory, 0);
+        assert_eq!(syncs(), [files + 1, folders + 3]);
+    });
+}
+
+#[test]
+fn the_epochs_of_a_new_log_survive_a_power_failure_without_their_file() {
+    for seed in 0..50 {
+        sim::run(seed, |env| async move {
+            let (directory, _) = start(&env).await;
+            let log = create(&directory, 0);
+            log.assign_leader_epoch(1, 0);
+            for epoch in [2, 2, 5] {
+                log.append_as_leader(batch(1000, 3), epoch, Origin::Client, 0).unwrap();
+                wait_for_flusher().await;
+            }
+            assert_eq!((log.flushed(), log.recovery_point()), (9, 0));
+            let expected = (log.leader_epochs(), read_all(&log, 0));
+            drop((log, directory));
+            let env = env.power_cut().await;
+            let (_directory, loaded) = start(&env).await;
+            let (log, report) = &loaded.logs[0];
+            assert!((log.leader_epochs(), read_all(log, 0)) == expected && report.warnings.is_empty());
+        });
+    }
 }
 
 #[test]
@@ -186,7 +219,7 @@ async fn fill_journal(env: &SimEnv, fault: Option<Fault>) -> (LogDir, Log) {
     let config = LogConfig { segment_bytes: 1 << 30, ..small() };
     let log = directory.create_log(LogIdentity::new("flights", TOPIC_ID, 0), config).unwrap();
     append(&log).unwrap();
-    wait_for_flusher().await;
+    log.flush().unwrap();
     if let Some(fault) = fault {
         env.disk().fail(fault);
     }

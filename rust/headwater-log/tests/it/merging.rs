@@ -95,7 +95,7 @@ fn one_key_and_200_rolls_leave_two_segments() {
                     compact(&log, 0);
                 }
             }
-            assert_eq!((log.segment_count(), usage(env).0), (2, 11));
+            assert_eq!((log.segment_count(), usage(env).0), (2, 10));
             assert_eq!(outline(&read_all(&log, 0)), [(0, 0, 0), (199, 199, 0), (200, 200, 0)]);
             let changes = env.disk().counters().mutations();
             assert_eq!(compact(&log, 0), Compacted::default());

@@ -211,7 +211,7 @@ fn journaled_records_are_written_back_as_they_arrive() {
             sleep(TICK).await;
             assert!(log.size() - env.disk().counters().written_back_bytes < MIB / 2);
         }
-        assert_eq!((log.flushed(), log.recovery_point()), (30, 1), "writing back makes nothing durable");
+        assert_eq!((log.flushed(), log.recovery_point()), (30, 0), "writing back makes nothing durable");
     });
 }
 

@@ -51,7 +51,8 @@ fn a_follower_that_cannot_flush_leaves_the_isr_and_returns() {
         cluster.create_topic().await;
         let leader = cluster.wait_for_leader(0).await;
         let follower = &cluster.machines[(leader + 1) % 3].env;
-        // Records fit into the log, but the first one of an epoch also changes this file.
+        // Records fit into the log, but not into the journal. Without that, the first one also needs this file.
+        follower.disk().fail(Fault::new(Operation::Write, ErrorKind::StorageFull).on(".journal").lasting());
         let full =
             Fault::new(Operation::Create, ErrorKind::StorageFull).on("leader-epoch-checkpoint").lasting();
         follower.disk().fail(full);
