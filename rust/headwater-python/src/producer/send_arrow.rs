@@ -100,7 +100,7 @@ fn send_rows(
     let reader = capsule::reader(&data)?;
     let env = env()?;
     let attached = env.now();
-    let mut sink = Sink { producer, caller, env, attached };
+    let mut sink = Sink { producer, caller, env, attached, now_ms: None };
     let sent = without_gil(py, || {
         if is_in_memory { send_table(reader, columns, &mut sink) } else { send(reader, columns, &mut sink) }
     });
@@ -159,6 +159,9 @@ struct Sink<'a> {
     env: Env,
     /// When signal handlers and callbacks last ran.
     attached: Instant,
+    /// The timestamp of records without one. Reading the clock for each would take a fifth of this thread's time, so
+    /// it is only read again after a check or a wait.
+    now_ms: Option<i64>,
 }
 
 impl RecordSink for Sink<'_> {
@@ -175,9 +178,12 @@ impl RecordSink for Sink<'_> {
             if matches!(&self.caller, Caller::Task(task) if task.is_closed()) {
                 return Err(signals::interruption());
             }
+            let now_ms = *self.now_ms.get_or_insert_with(|| self.env.wall_ms());
+            let record = &ProduceRecord { timestamp: record.timestamp.or(Some(now_ms)), ..*record };
             match self.producer.produce(topic, record) {
                 Ok(_) => return Ok(()),
                 Err(ProduceError::WouldBlock(_)) => Python::attach(|py| {
+                    self.now_ms = None;
                     let ready = self.producer.ready(topic, record);
                     match &mut self.caller {
                         Caller::Thread(reports, style) => {
@@ -200,6 +206,7 @@ impl RecordSink for Sink<'_> {
     }
 
     fn check(&mut self) -> PyResult<()> {
+        self.now_ms = None;
         let Caller::Thread(reports, _) = self.caller else { return Ok(()) };
         let now = self.env.now();
         if now - self.attached < ATTACH_EVERY {
