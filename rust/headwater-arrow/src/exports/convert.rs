@@ -14,6 +14,7 @@ use arrow_schema::{DataType, Field, Fields, TimeUnit};
 use super::ExportError;
 use super::bare::{bare, quoted};
 use super::columns::{TableColumns, incompatible};
+use crate::types::field_index::FieldIndex;
 use crate::values::encoding::is_json;
 use crate::values::numbers::Numbers;
 
@@ -40,8 +41,9 @@ fn convert_struct(
     warnings: &mut Vec<String>,
 ) -> Result<StructArray, ExportError> {
     let mut children = Vec::with_capacity(fields.len());
+    let own_fields = FieldIndex::new(array.fields());
     for field in fields {
-        children.push(match array.fields().find(field.name()) {
+        children.push(match own_fields.find(field.name()) {
             Some((index, own)) => {
                 let name = format!("{parent}{}", field.name());
                 convert_field(array.column(index), [own, field], &name, warnings)?

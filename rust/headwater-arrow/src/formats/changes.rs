@@ -155,7 +155,7 @@ pub fn last_rows(
     };
     let keys = bytes_of(keys)?;
     let partitions = integers(partitions)?;
-    let mut numbers = HashMap::with_capacity(keys.len());
+    let mut numbers = HashMap::with_capacity_and_hasher(keys.len(), ahash::RandomState::new());
     let mut groups = Vec::with_capacity(keys.len());
     for (row, partition) in partitions.values().iter().enumerate() {
         let next = numbers.len();

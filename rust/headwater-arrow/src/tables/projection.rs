@@ -13,6 +13,7 @@ use super::{BadRows, TypedValues};
 use crate::formats::csv::Csv;
 use crate::formats::decoding::Decoding;
 use crate::formats::options::Part;
+use crate::types::field_index::FieldIndex;
 
 /// One column of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -301,8 +302,9 @@ impl Projection {
     }
 
     /// Returns the column with this name, or the nested field with this path, such as `address.city`.
-    fn find(&self, name: &str) -> Option<(ColumnSource, Field)> {
-        let Some((path, field)) = find_nested(self.schema.fields(), name) else {
+    fn find(&self, columns: &FieldIndex<'_>, name: &str) -> Option<(ColumnSource, Field)> {
+        let column = columns.find(name).map(|(index, field)| (vec![index], field.as_ref()));
+        let Some((path, field)) = column.or_else(|| find_nested(self.schema.fields(), name)) else {
             return self.find_optional(name);
         };
         let mut source = self.sources[path[0]].clone();
@@ -330,8 +332,9 @@ impl Projection {
     ) -> Result<Projection, ProjectionError> {
         let mut chosen = Vec::new();
         let mut seen = HashSet::new();
+        let columns = FieldIndex::new(self.schema.fields());
         for name in names.into_iter().flat_map(expand) {
-            let Some(found) = self.find(name) else {
+            let Some(found) = self.find(&columns, name) else {
                 let expected: Vec<&str> = self.names().collect();
                 return Err(ProjectionError::Unknown {
                     name: name.to_owned(),

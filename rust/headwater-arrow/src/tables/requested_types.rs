@@ -11,17 +11,19 @@ use arrow_array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow_cast::{CastOptions, cast_with_options};
 use arrow_schema::{ArrowError, DataType, FieldRef, Schema, SchemaRef, TimeUnit};
 
+use crate::types::field_index::FieldIndex;
 use crate::types::retype::with_type;
 
 /// Returns `schema` with the types from `requested` that are cheap to convert to: milliseconds to microseconds, and
 /// strings and bytes to their large and view variants. Fields are matched by name.
 pub fn as_requested(schema: &Schema, requested: &Schema) -> SchemaRef {
-    let field = |field: &FieldRef| {
-        let requested = requested.field_with_name(field.name()).ok();
-        match requested.and_then(|requested| cheap(field.data_type(), requested.data_type())) {
-            Some(data_type) => Arc::new(field.as_ref().clone().with_data_type(data_type)),
-            None => field.clone(),
-        }
+    let requested = FieldIndex::new(requested.fields());
+    let field = |field: &FieldRef| match requested
+        .find(field.name())
+        .and_then(|(_, requested)| cheap(field.data_type(), requested.data_type()))
+    {
+        Some(data_type) => Arc::new(field.as_ref().clone().with_data_type(data_type)),
+        None => field.clone(),
     };
     Arc::new(Schema::new(schema.fields().iter().map(field).collect::<Vec<_>>()))
 }

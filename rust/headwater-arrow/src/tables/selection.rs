@@ -20,6 +20,7 @@ use super::schema_rows::SubjectLineage;
 use super::{BadRows, TypedValues};
 use crate::formats::changes::Action;
 use crate::formats::options::Part;
+use crate::types::field_index::FieldIndex;
 use crate::types::maps::find_maps;
 use crate::types::shape::FieldShapes;
 
@@ -74,9 +75,8 @@ impl Selection {
     fn has_field(&self, field: &str) -> bool {
         let Some(names) = &self.names else { return true };
         let column = column_of_field(field).to_lowercase();
-        names.iter().any(|name| {
-            name.strip_prefix(&column).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-        })
+        // `/` follows `.`, so the range has the paths inside the column.
+        names.contains(&column) || names.range(format!("{column}.")..format!("{column}/")).next().is_some()
     }
 
     /// Returns the selected fields, with the types that they would get if inference ended now.
@@ -164,13 +164,14 @@ impl CachedRows {
     pub(crate) fn to_batch(&self, projection: &Projection) -> Option<RecordBatch> {
         let limit = projection.typed(Part::Value).map_or(0, |typed| typed.decoding.limit.columns());
         let mut padding = NullPadding { element_bytes_left: limit / 2 };
+        let cached = FieldIndex::new(&self.fields);
         let column = |(source, field): (&ColumnSource, &Arc<Field>)| match source {
             ColumnSource::Field(Part::Value, index, nested) => {
                 let whole = &projection.typed(Part::Value)?.fields[*index];
                 if !self.selection.has_field(whole.name()) {
                     return None;
                 }
-                let column = padding.field(&self.fields, &self.columns, whole, self.rows)?;
+                let column = padding.field(&cached, &self.columns, whole, self.rows)?;
                 let column = nested.iter().fold(&column, |column, index| column.as_struct().column(*index));
                 cast_column(column.clone(), field.data_type()).ok()
             }
@@ -213,7 +214,7 @@ impl NullPadding {
     /// Returns the column of `wanted` among these, with nulls for the fields that had no values.
     fn field(
         &mut self,
-        fields: &Fields,
+        fields: &FieldIndex<'_>,
         columns: &[ArrayRef],
         wanted: &Field,
         rows: usize,
@@ -231,8 +232,9 @@ impl NullPadding {
             _ if field == wanted => column.clone(),
             (DataType::Null, data_type) => new_null_array(data_type, rows),
             (DataType::Struct(cached), DataType::Struct(all)) => {
+                let cached = FieldIndex::new(cached);
                 let inner =
-                    all.iter().map(|field| self.field(cached, column.as_struct().columns(), field, rows));
+                    all.iter().map(|field| self.field(&cached, column.as_struct().columns(), field, rows));
                 Arc::new(StructArray::try_new(all.clone(), inner.collect::<Option<_>>()?, nulls).ok()?)
             }
             // So far there was only `{}`.

@@ -3,6 +3,7 @@
 pub(crate) mod comparison;
 pub(crate) mod ddl;
 mod decimals;
+pub(crate) mod field_index;
 pub(crate) mod fields;
 pub(crate) mod guard;
 pub(crate) mod header;
