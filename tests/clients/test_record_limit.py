@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 import headwater
 import numpy as np
+import pyarrow as pa
 import pytest
 from headwater import aio
 from headwater.errors import MisuseError
@@ -68,6 +69,14 @@ def test_each_call_has_the_limit(broker):
         for call in (producer.send, producer.produce_many):
             with pytest.raises(MisuseError, match=MESSAGE):
                 call("large", [value])
+
+
+@pytest.mark.parametrize("value", [TEXT, TEXT.encode()], ids=["text", "bytes"])
+def test_send_arrow_stops_at_a_row_that_repeats_a_value(broker, value):
+    repeats = pa.DictionaryArray.from_arrays(np.zeros(10**5, "int8"), [value])
+    table = pa.table({"a": pa.ListArray.from_arrays([0, len(repeats)], repeats)})
+    with headwater.Producer(broker) as producer, pytest.raises(MisuseError, match=r"(?s)row 0.*too many for a record"):
+        producer.send_arrow("large", table)
 
 
 @pytest.mark.parametrize("setting", ["max.request.size", "buffer.memory"])

@@ -33,6 +33,9 @@ use crate::values::json::compact_json;
 /// here.
 type FirstError = Arc<OnceLock<String>>;
 
+/// A row of up to this size is always written, so that its producer can reject it with its size.
+const ROW_BYTES_MIN: usize = 32 << 20;
+
 /// The JSON format, with the errors of its encoders.
 pub(crate) struct Json {
     options: EncoderOptions,
@@ -40,25 +43,27 @@ pub(crate) struct Json {
 }
 
 impl Json {
-    fn new(options: EncoderOptions, is_strict: bool) -> Self {
+    fn new(options: EncoderOptions, is_strict: bool, bytes_max: Option<usize>) -> Self {
         let first_error = FirstError::default();
-        let encoders = SparkEncoders { is_strict, first_error: Arc::clone(&first_error) };
+        let bytes_max = bytes_max.unwrap_or(usize::MAX).max(ROW_BYTES_MIN);
+        let encoders = SparkEncoders { is_strict, bytes_max, first_error: Arc::clone(&first_error) };
         Self { options: options.with_encoder_factory(Arc::new(encoders)), first_error }
     }
 
-    /// Returns the format of record values, which rejects times that a scan would not read back.
-    pub(super) fn of_records() -> Self {
-        Self::new(EncoderOptions::default().with_explicit_nulls(true), true)
+    /// Returns the format of record values, which rejects times that a scan would not read back, and gives up on a row
+    /// that far exceeds `bytes_max`.
+    pub(super) fn of_records(bytes_max: Option<usize>) -> Self {
+        Self::new(EncoderOptions::default().with_explicit_nulls(true), true, bytes_max)
     }
 
     /// Returns the format of downloads, which also shows those times.
     pub(crate) fn of_downloads() -> Self {
-        Self::new(EncoderOptions::default().with_explicit_nulls(true), false)
+        Self::new(EncoderOptions::default().with_explicit_nulls(true), false, None)
     }
 
     /// Like [`Json::of_records`], but objects leave out their null fields.
     pub(crate) fn without_null_fields() -> Self {
-        Self::new(EncoderOptions::default(), true)
+        Self::new(EncoderOptions::default(), true, None)
     }
 
     /// Checks whether a column can be written as JSON. The error is the reason.
@@ -159,6 +164,7 @@ impl JsonRows<'_> {
 struct SparkEncoders {
     /// Whether to reject times that a scan would not read back. Downloads show them.
     is_strict: bool,
+    bytes_max: usize,
     first_error: FirstError,
 }
 
@@ -200,10 +206,13 @@ impl EncoderFactory for SparkEncoders {
             {
                 return Err(ArrowError::JsonError("a struct has two fields with the same name".into()));
             }
-            DataType::Binary => bytes(array.as_binary::<i32>()),
-            DataType::LargeBinary => bytes(array.as_binary::<i64>()),
-            DataType::BinaryView => bytes(array.as_binary_view()),
-            DataType::FixedSizeBinary(_) => bytes(array.as_fixed_size_binary()),
+            DataType::Utf8 => self.limited(array.as_string::<i32>(), spelling::text),
+            DataType::LargeUtf8 => self.limited(array.as_string::<i64>(), spelling::text),
+            DataType::Utf8View => self.limited(array.as_string_view(), spelling::text),
+            DataType::Binary => self.limited(array.as_binary::<i32>(), spelling::bytes),
+            DataType::LargeBinary => self.limited(array.as_binary::<i64>(), spelling::bytes),
+            DataType::BinaryView => self.limited(array.as_binary_view(), spelling::bytes),
+            DataType::FixedSizeBinary(_) => self.limited(array.as_fixed_size_binary(), spelling::bytes),
             DataType::Float16 => {
                 float::<Float16Type>(array, |out, value| spelling::float(out, value.to_f32()))
             }
@@ -233,10 +242,6 @@ impl<F: FnMut(usize, &mut Vec<u8>)> Encoder for ClosureEncoder<F> {
 
 fn encoder<'a>(write: impl FnMut(usize, &mut Vec<u8>) + 'a) -> BoxedEncoder<'a> {
     Box::new(ClosureEncoder(write))
-}
-
-fn bytes<'a, A: ArrayAccessor<Item = &'a [u8]> + 'a>(array: A) -> BoxedEncoder<'a> {
-    encoder(move |index, out| spelling::bytes(out, array.value(index)))
 }
 
 fn float<'a, T: ArrowPrimitiveType>(
@@ -280,6 +285,25 @@ fn dictionary<'a>(
 }
 
 impl SparkEncoders {
+    /// Returns an encoder for strings or bytes, which stops once the row is too large. Views and dictionaries can repeat
+    /// a value without taking memory, so a small table may stand for terabytes.
+    fn limited<'a, A: ArrayAccessor + 'a>(
+        &self,
+        array: A,
+        write: impl Fn(&mut Vec<u8>, A::Item) + 'a,
+    ) -> BoxedEncoder<'a> {
+        let bytes_max = self.bytes_max;
+        let first_error = Arc::clone(&self.first_error);
+        encoder(move |index, out| {
+            if out.len() <= bytes_max {
+                write(out, array.value(index));
+            } else {
+                first_error
+                    .get_or_init(|| format!("its JSON has over {bytes_max} bytes, too many for a record"));
+            }
+        })
+    }
+
     /// Returns an encoder for strings that already are JSON.
     fn json_text<'a>(&self, field: &'a FieldRef, array: &dyn Array) -> Result<BoxedEncoder<'a>, ArrowError> {
         let texts = BytesColumn::new(&make_array(array.to_data()))?;

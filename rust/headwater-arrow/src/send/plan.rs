@@ -58,6 +58,8 @@ pub struct SendColumns {
     pub partition: Option<String>,
     /// The timestamp column: timestamps, or 64-bit milliseconds since the epoch; null means now.
     pub timestamp: Option<String>,
+    /// The size above which the sink rejects a value (default: none).
+    pub value_bytes_max: Option<usize>,
     /// The threads that encode the values (default: only the calling one).
     pub pool: Pool,
     /// Receives the warnings.
@@ -133,6 +135,7 @@ pub(super) struct SendPlan {
     /// Whether the keys come from a scan, and no column distinguishes tombstones from values without fields.
     hides_tombstones: bool,
     json: Json,
+    value_bytes_max: Option<usize>,
     format: ValueFormat,
     /// The topic of all rows; empty if a column names it.
     pub(super) only_topic: String,
@@ -181,7 +184,7 @@ impl SendPlan {
         let tombstone = tombstone.or(action);
         let bad_keys = find("key", &scan_column(KEY_RAW).filter(|_| is_decoded_key), is_bytes, BYTES)?;
         let bad_values = find("value", &scan_column(VALUE_RAW), is_bytes, BYTES)?;
-        let json = Json::of_records();
+        let json = Json::of_records(columns.value_bytes_max);
         let value = match (value_plan(schema, columns, &json), &tombstone) {
             (Err(PlanError::NoValue { .. }), Some(markers)) => ValuePlan::Tombstones(markers.index),
             (value, _) => value?,
@@ -207,6 +210,7 @@ impl SendPlan {
             bad_values,
             hides_tombstones,
             json,
+            value_bytes_max: columns.value_bytes_max,
             format,
             only_topic,
         })
@@ -288,7 +292,7 @@ impl SendPlan {
     /// Encodes the values of a batch on any thread. `None` if one of them fails, or needs a request to the registry.
     pub(super) fn encode(&self, batch: &RecordBatch) -> Option<EncodedValues> {
         // Each thread has its own errors.
-        let json = Json::of_records();
+        let json = Json::of_records(self.value_bytes_max);
         let mut encoded = EncodedValues::default();
         let topics = self
             .topic

@@ -283,9 +283,10 @@ impl Producer {
         let value_format = send_arrow::value_format(py, value_format, schema_registry.is_some(), || {
             this.registry.get(schema_registry, this.inner.client())
         })?;
-        let warnings = headwater_arrow::Warnings::default();
+        let defaults =
+            SendColumns { value_bytes_max: Some(this.inner.config().record_limit().0), ..Default::default() };
         let columns =
-            SendColumns { topic, key, value, value_format, headers, partition, timestamp, pool, warnings };
+            SendColumns { topic, key, value, value_format, headers, partition, timestamp, pool, ..defaults };
         call(slf, async move |py, this| {
             let sent = send_arrow::run(py, this, data, columns).await?;
             warn_of_delivered(py, &this.inner);
