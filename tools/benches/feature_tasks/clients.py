@@ -210,7 +210,7 @@ def tail(bench: Bench, size: int) -> Sides:
     )
 
 
-@TASKS.add("`ShareConsumer`", "a group", 100, 100_000)
+@TASKS.add("`ShareConsumer`", "a group that commits as often", 100, 100_000)
 def in_a_share_group(bench: Bench, size: int) -> Sides:
     topic = bench.topic(bench.rides(size))
 
@@ -223,7 +223,15 @@ def in_a_share_group(bench: Bench, size: int) -> Sides:
                 queue.accept(records)
         return sum(sizes)
 
-    return Sides(ours, partial(read_values, bench.address, topic, size))
+    def baseline(group: str) -> int:
+        sizes = []
+        with headwater.Consumer(bench.address, topic, group=group, enable_auto_commit=False) as consumer:
+            while len(sizes) < size:
+                sizes += [len(record.value) for record in consumer.poll(max_records=500)]
+                consumer.commit()
+        return sum(sizes)
+
+    return Sides(ours, baseline)
 
 
 @TASKS.add("`poll_arrow`", "a scan", 100, 500_000)
