@@ -221,6 +221,26 @@ def test_a_run_that_ends_before_the_cause_keeps_the_error(directory: Lake) -> No
     assert error_of(directory) is None
 
 
+def test_a_run_that_commits_must_pass_the_cause_to_clear_the_error(directory: Lake) -> None:
+    directory.send([{"v": 1}])
+    directory.export()
+    directory.send([{"v": 2}])
+    before = headwater.scan(directory.topic, directory.target).end_offsets
+    directory.send([{"v": "x"}])
+    after = headwater.scan(directory.topic, directory.target).end_offsets
+    with pytest.raises(CorruptRecordError):
+        directory.export()
+    assert directory.export(end=before).records == 1
+    assert "field `v`" in str(error_of(directory))
+
+    # A busy topic always has unread records. Those from after the error cannot have caused it.
+    with headwater.Producer(directory.target) as producer:
+        producer.produce(directory.topic, '{"v": 3}')
+    directory.export(end=after, bad_rows="column")
+    (status,) = lake.status(directory.to, directory.target)
+    assert (status.lag, status.error) == (1, None)
+
+
 def test_an_unexpected_error_is_stored_without_its_text(directory: Lake) -> None:
     directory.send(1)
     directory.export()

@@ -7,11 +7,15 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
+from headwater._runtime.waits import interruptible
 from headwater._runtime.worker import is_temporary
 from headwater.errors import HeadwaterError, MisuseError
 from headwater.lake._records.engine_text import without_values
+from headwater.lake._records.plans import Plans, at_time
 from headwater.lake._rules.names import ADDRESS
 from headwater.lake._state.failure import Failure
+from headwater.lake._state.reading import Columns, Formats, Reading, Rows
+from headwater.lake._state.state import State
 from headwater.lake._tables.table import Table
 
 # Messages have names in backticks, and values in quotes. No erasure would find a value in a stored message.
@@ -29,16 +33,33 @@ def recording_failures(table: Table, topic: str, *, is_unattended: bool) -> Iter
         if has_stopped and not is_temporary(error):
             # The text of another library's error could have values anywhere.
             message = error.message if isinstance(error, HeadwaterError) else f"unexpected `{type(error).__name__}`"
-            store_failure(table, topic, ADDRESS.sub("…", _QUOTED.sub("…", without_values(message))))
+            _store(table, topic, ADDRESS.sub("…", _QUOTED.sub("…", without_values(message))))
         raise
 
 
-def store_failure(table: Table, topic: str, message: str | None) -> None:
-    """Stores a message, or removes it. That is only a report, so it is left out if the table cannot be written."""
+def _store(table: Table, topic: str, message: str) -> None:
+    """The error is only a report, so it is left out if the table cannot be written."""
     with suppress(HeadwaterError, OSError):
-        if message is not None:
-            table.refresh()
+        table.refresh()
         earlier = table.failure()
         is_own = table.state is None or table.state.topic == topic
-        if is_own and message != (earlier.message if earlier else None):
-            table.set_failure(Failure(topic, message, time.time_ns() // 1_000_000) if message else None)
+        if is_own and not (earlier and earlier.message == message):
+            table.set_failure(Failure(topic, message, time.time_ns() // 1_000_000))
+
+
+def clear_failure(table: Table, plans: Plans, state: State) -> None:
+    """Removes the stored error after a successful round. If that fails, the next round tries again."""
+    with suppress(HeadwaterError, OSError), interruptible():
+        failure = table.failure()
+        if failure and not _ends_before(failure, plans, state):
+            table.set_failure(None)
+
+
+def _ends_before(failure: Failure, plans: Plans, state: State) -> bool:
+    """Returns whether offsets as `end` have left a record unread that is old enough to have caused the failure."""
+    rows = state.reading.rows
+    if plans.options.end in (None, "latest") or rows.times[1]:
+        return False
+    timestamps = Reading(Formats("bytes"), Rows(rows.partitions, rows.isolation_level), Columns(("timestamp",)))
+    unread = plans.plan(timestamps, state.position.checkpoint, at_time(failure.time_ms + 1))
+    return any(map(len, unread.batches()))

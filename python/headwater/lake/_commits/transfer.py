@@ -19,7 +19,7 @@ from headwater._process import user_warnings
 from headwater._runtime.checkpoints import warn_of_loss
 from headwater._runtime.waits import interruptible, sleep
 from headwater.lake._commits import checks
-from headwater.lake._commits.failures import recording_failures, store_failure
+from headwater.lake._commits.failures import clear_failure, recording_failures
 from headwater.lake._commits.maintenance import Maintenance
 from headwater.lake._commits.positions import RunBounds, commit_ends, end_offsets, resolve_bounds
 from headwater.lake._commits.retention import prune
@@ -139,9 +139,7 @@ class Transfer:
                     _report_unstored(table.state, state, self.progress.end_offsets)
             self._caught_up = state
             self._maintenance.end_round(table, state, is_following=is_following)
-        # With offsets as `end`, a run that has committed nothing may have ended before what stops the table.
-        if self.progress.commits or self.settings.read.end in (None, "latest") or state.reading.rows.times[1]:
-            store_failure(table, self.topic, None)
+        clear_failure(table, self._feed.plans, state)
 
     def _overwrite(self, table: Table, is_following: bool) -> State:
         checks.check_keeps_rules(table, self._feed.plans.given)
