@@ -27,6 +27,31 @@ def evolve_schema(state: State, table: TableSchema, found: RecordTypes) -> State
     return adopt_fields(state, table, found, fields)
 
 
+def wider_numbers(before: State, after: State, found: RecordTypes) -> list[str]:
+    """Returns the fields whose new type may round stored numbers, such as a large integer in a `double`."""
+    changes = changed_types(before.fields, after.fields) if found.inference else []
+    return sorted({path[0] for path, type, _ in changes if type.startswith(("long", "double", "decimal"))})
+
+
+def with_new_limits(
+    before: State, after: State, table: TableSchema, found: RecordTypes, inexact: list[str]
+) -> State | None:
+    """Returns `before` with limits for the types in `after` that the table cannot take; None if it takes all.
+
+    `inexact` has those of `wider_numbers` in which the files have such a number.
+    """
+    schema = before.schema
+    # Another program may have added a column for a new JSON field. Its type then applies.
+    declared = {}
+    if not after.schema.is_from_records and after.reading.formats.value_schema is None:
+        new = {*found.value_fields} - {*schema.declared_types}
+        declared = {name: type for name, type in table.declared_types(after).items() if name in new}
+    if not (inexact or declared):
+        return None
+    fixed = (*schema.fixed_columns, *inexact)
+    return replace(before, schema=replace(schema, fixed_columns=fixed, declared_types=schema.declared_types | declared))
+
+
 def _without_guessed_columns(state: State, found: RecordTypes) -> State:
     """Clears the schema of a provisional table, so that its first records decide the columns."""
     if not state.is_provisional:

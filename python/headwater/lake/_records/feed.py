@@ -14,7 +14,7 @@ from headwater.errors import MisuseError, OffsetError
 from headwater.lake._records.bad_records import Destination, effective_bad_rows, with_filter_hints
 from headwater.lake._records.column_warnings import warn_about_mixed_meanings
 from headwater.lake._records.encoded_types import check_encoded_types
-from headwater.lake._records.evolution import changed_types, evolve_schema
+from headwater.lake._records.evolution import evolve_schema, wider_numbers, with_new_limits
 from headwater.lake._records.inference import ERROR_COLUMNS, RecordTypes, next_records, types_of, with_ordering_columns
 from headwater.lake._records.plans import Needs, Plans, ends_of, fetching, start_offsets_of
 from headwater.lake._records.recognition import with_known_formats
@@ -86,7 +86,8 @@ class Feed:
         records, found, position = self._infer_next_records(state, ends)
         after = evolve_schema(state, table.schema, found)
         # Limits are rare, and only known once the types are. The table stores them, so later commits infer only once.
-        if limited := _with_new_limits(table, state, after, found):
+        inexact = inexact_fields(table, state, after, wider_numbers(state, after, found))
+        if limited := with_new_limits(state, after, table.schema, found, inexact):
             records, found, position = self._infer_next_records(limited, ends)
             after = evolve_schema(limited, table.schema, found)
         warn_about_mixed_meanings(state, after, found)
@@ -152,24 +153,6 @@ def _skip_losses(
     elif any(loss.kind != "compacted" for loss in losses):
         state = state.with_flaw(Flaw.SKIPPED_RECORDS)
     return replace(state, position=Position.of(offsets)), losses
-
-
-def _with_new_limits(table: Table, before: State, after: State, found: RecordTypes) -> State | None:
-    """Returns `before` with limits for the types in `after` that the table cannot take; None if it takes all."""
-    # A wider type may round stored numbers, such as a large integer in a `double`. Only the files can tell.
-    changes = changed_types(before.fields, after.fields) if found.inference else []
-    wider = {path[0] for path, type, _ in changes if type.startswith(("long", "double", "decimal"))}
-    inexact = inexact_fields(table, before, after, sorted(wider))
-    # Another program may have added a column for a new JSON field. Its type then applies.
-    declared = {}
-    if not after.schema.is_from_records and after.reading.formats.value_schema is None:
-        new = {*found.value_fields} - {*before.schema.declared_types}
-        declared = {name: type for name, type in table.schema.declared_types(after).items() if name in new}
-    if not (inexact or declared):
-        return None
-    schema = before.schema
-    fixed = (*schema.fixed_columns, *inexact)
-    return replace(before, schema=replace(schema, fixed_columns=fixed, declared_types=schema.declared_types | declared))
 
 
 def _position_after(records: ExportPlan, state: State) -> Position:
