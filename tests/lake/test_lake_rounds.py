@@ -11,7 +11,7 @@ from unittest.mock import patch
 import headwater
 import pytest
 from headwater.lake._commits import transfer
-from headwater.lake._commits.positions import advance_evenly
+from headwater.lake._commits.positions import CommitBounds, advance_evenly
 from headwater.lake._commits.writer import Writer
 from headwater.lake._errors import ConflictError, TooManyChangesError
 from headwater.lake._tables.table import CONFLICTS_MAX
@@ -25,11 +25,11 @@ def failing_commits(*errors: Exception | None) -> Iterator[list[tuple[int, bool]
     results = iter(errors)
     commits = []
 
-    def attempt(writer: Writer, feed: Any, table: Any, before: Any, ends: dict[int, int], **options: Any) -> None:
+    def attempt(writer: Writer, feed: Any, table: Any, bounds: CommitBounds) -> None:
         if error := next(results, None):
             raise error
-        commits.append((sum(ends.values()) - sum(before.offsets.values()), options["is_last"]))
-        commit(writer, feed, table, before, ends, **options)
+        commits.append((sum(bounds.ends.values()) - sum(bounds.before.offsets.values()), bounds.is_last))
+        commit(writer, feed, table, bounds)
 
     with patch.object(Writer, "commit", attempt):
         yield commits

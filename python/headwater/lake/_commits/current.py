@@ -9,8 +9,9 @@ Undecoded keys are stored in their canonical form, so that a commit compares the
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import reduce
+from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -19,7 +20,8 @@ from headwater._headwater import ExportPlan, TableRows
 from headwater._process.user_warnings import warn
 from headwater._sources.changes import IS_DELETED, KEEP_BAD_ROWS, KEY, Changes, mark_bad_records, row_numbers
 from headwater._sources.names import ACTION, IS_TOMBSTONE, SOURCE_TIME, VALUE_ERRORS
-from headwater._sources.order import Order
+from headwater._sources.order import Order, Truncation
+from headwater.lake._commits.positions import CommitBounds
 from headwater.lake._errors import TooManyChangesError
 from headwater.lake._state.coverage import Flaw
 from headwater.lake._state.reading import BadRows
@@ -44,46 +46,68 @@ def changes_of(records: ExportPlan, state: State, *, has_dead_letters: bool) -> 
         yield rows if marked is batch else TableRows(marked)
 
 
+def read_changes(plan: ExportPlan, batches: Iterable[TableRows], state: State, bounds: CommitBounds) -> Upsert:
+    """Reduces the records of one commit to the last change of each key, or raises `TooManyChangesError`."""
+    assert state.current is not None
+    applied = state.current.truncations
+    order = Order(state.topic, max(state.offsets, default=0) + 1, plan.options.on_unknown_order, warn)
+    changes = Changes(plan, order, applied, state.current.has_key_schemas)
+    bad_rows, has_values = _add_records(changes, batches, state)
+    if bounds.is_last:
+        changes.check_compaction("the next export adds them")
+    current = Current(tuple(sorted(changes.truncations.values())), changes.has_key_schemas)
+    # Tombstones do not show the format.
+    state = replace(state, current=current, is_provisional=bounds.before.is_provisional and not has_values)
+
+    record = state.record
+    latest = changes.finish()
+    complete, partial = _split_partial(changes, latest)
+    keyed = latest.filter(latest[KEY].is_valid()) if latest[KEY].null_count else latest
+    key_type = pa.schema(state.fields).field(record.key).type
+    return Upsert(
+        state=state.with_flaw(Flaw.BAD_ROWS) if bad_rows else state,
+        bad_rows=bad_rows,
+        changes=changes,
+        complete=complete,
+        partial=partial,
+        changed=_ChangedKeys(
+            keys=keyed[KEY].combine_chunks(),
+            record_keys=keyed[record.key],
+            partitions=keyed[record.partition].combine_chunks(),
+            order_columns=changes.order_columns(keyed),
+        ),
+        applied_truncations=list(applied),
+        has_new_truncation=current.truncations != applied,
+        stores_canonical_keys=plan.formats.key_format == "bytes" or pa.types.is_binary(key_type),
+    )
+
+
+class _ChangedKeys(NamedTuple):
+    """Each has one entry for each changed key, in the same order."""
+
+    keys: pa.Array
+    record_keys: pa.ChunkedArray
+    partitions: pa.Array
+    order_columns: pa.Table
+
+
+@dataclass(frozen=True)
 class Upsert:
-    """The last change of each key in the records of one commit. Raises `TooManyChangesError` if they are too many.
+    """The last change of each key in the records of one commit."""
 
-    `was_provisional` is about the table before this commit. `Writer.commit` describes `is_last`.
-
-    Attributes:
-        state: the state of the table after the changes.
-        bad_rows: the number of records with a bad key or value.
-    """
-
-    def __init__(
-        self, plan: ExportPlan, batches: Iterable[TableRows], state: State, *, was_provisional: bool, is_last: bool
-    ) -> None:
-        assert state.current is not None
-        # The truncations of the source table that earlier commits have applied.
-        self._applied_truncations = list(state.current.truncations)
-        order = Order(state.topic, max(state.offsets, default=0) + 1, plan.options.on_unknown_order, warn)
-        self._changes = changes = Changes(plan, order, self._applied_truncations, state.current.has_key_schemas)
-        self.bad_rows, has_values = _add_records(changes, batches, state)
-        if is_last:
-            changes.check_compaction("the next export adds them")
-        truncations = tuple(sorted(changes.truncations.values()))
-        current = Current(truncations, changes.has_key_schemas)
-        # Tombstones do not show the format.
-        self.state = replace(state, current=current, is_provisional=was_provisional and not has_values)
-        if self.bad_rows:
-            self.state = self.state.with_flaw(Flaw.BAD_ROWS)
-        self._has_new_truncation = truncations != state.current.truncations
-        key_type = pa.schema(state.fields).field(state.record.key).type
-        self._stores_canonical_keys = plan.formats.key_format == "bytes" or pa.types.is_binary(key_type)
-
-        latest = changes.finish()
-        # A partial change has Debezium's placeholder for an unchanged value, which is copied from the stored row.
-        self._complete, self._partial = _split_partial(changes, latest)
-        keyed = latest.filter(latest[KEY].is_valid()) if latest[KEY].null_count else latest
-        # These four have one entry for each changed key, in the same order.
-        self._keys = keyed[KEY].combine_chunks()
-        self._record_keys = keyed[state.record.key]
-        self._partitions = keyed[state.record.partition].combine_chunks()
-        self._order_columns = changes.order_columns(keyed)
+    # The state of the table after the changes.
+    state: State
+    # The number of records with a bad key or value.
+    bad_rows: int
+    changes: Changes
+    # The new rows. A partial one has Debezium's placeholder for an unchanged value, which the stored row fills.
+    complete: pa.Table
+    partial: pa.Table
+    changed: _ChangedKeys
+    # The truncations of the source table that earlier commits have applied.
+    applied_truncations: list[Truncation]
+    has_new_truncation: bool
+    stores_canonical_keys: bool
 
     def write(self, commit: Commit, files: Sequence[DataFile], outdated: Sequence[DataFile]) -> None:
         """Replaces those of the table's `files` that have changed keys, or are `outdated` or empty."""
@@ -109,32 +133,32 @@ class Upsert:
                 keep_in_batch = keep.slice(start, len(stored))
                 start += len(stored)
                 yield from _batches(stored.filter(keep_in_batch))
-                if not len(self._partial):
+                if not len(self.partial):
                     continue
                 completed = self._complete_from(stored.filter(pc.invert(keep_in_batch)))
                 if len(completed):
                     completed_keys.append(completed[KEY].combine_chunks())
                     yield from self._new_rows(completed)
         # The remaining partial changes have no stored row, so their placeholders become null.
-        yield from self._new_rows(_without_keys(self._partial, [*completed_keys, *stale_keys]))
-        yield from self._new_rows(_without_keys(self._complete, stale_keys))
+        yield from self._new_rows(_without_keys(self.partial, [*completed_keys, *stale_keys]))
+        yield from self._new_rows(_without_keys(self.complete, stale_keys))
 
     def _compare(self, readers: Readers, file: DataFile) -> tuple[pa.BooleanArray, list[pa.Array]]:
         """Marks the rows of a file that no change replaces, deletes or truncates.
 
         Also returns the keys whose change is stale, because their stored row is from a later record.
         """
-        if not len(self._keys) and not self._has_new_truncation:
+        if not len(self.changed.keys) and not self.has_new_truncation:
             return pa.repeat(True, file.rows), []
         stale_keys = []
         keep = [pa.array([], pa.bool_())]
         for stored in _in_large_groups(self._read(readers, file, self._compared_columns())):
             keys = self._keys_of(stored)
-            if self._stores_canonical_keys:
-                self._changes.check_spellings(pa.chunked_array([keys, self._keys]))
-            survives = self._changes.survive_truncations(stored, self._applied_truncations)
+            if self.stores_canonical_keys:
+                self.changes.check_spellings(pa.chunked_array([keys, self.changed.keys]))
+            survives = self.changes.survive_truncations(stored, self.applied_truncations)
             # For each row, the index of the change with its key. Null if there is none, or if the row is truncated.
-            change_indexes = pc.if_else(survives, pc.index_in(keys, self._keys), None)
+            change_indexes = pc.if_else(survives, pc.index_in(keys, self.changed.keys), None)
             is_unchanged = change_indexes.is_null()
             is_newer = self._find_newer_rows(stored, change_indexes)
             if is_newer.true_count:
@@ -156,19 +180,19 @@ class Upsert:
 
         That is only possible if the key has moved to another partition. Within one, a change is always newer.
         """
-        change_partitions = self._partitions.take(change_indexes)
+        change_partitions = self.changed.partitions.take(change_indexes)
         stored_partitions = stored[self.state.record.partition]
         is_moved = pc.not_equal(change_partitions, stored_partitions).fill_null(False).combine_chunks()
         if not is_moved.true_count:
             return is_moved
 
         moved_indexes = change_indexes.filter(is_moved)
-        changes = self._order_columns.take(moved_indexes)
-        rivals = self._changes.order_columns(stored.filter(is_moved), are_stored=True)
+        changes = self.changed.order_columns.take(moved_indexes)
+        rivals = self.changes.order_columns(stored.filter(is_moved), are_stored=True)
         # Each change and its stored row get the index of that change as their key.
         indexes = row_numbers(len(changes))
-        record_keys = self._record_keys.take(moved_indexes)
-        applied = self._changes.sequence(
+        record_keys = self.changed.record_keys.take(moved_indexes)
+        applied = self.changes.sequence(
             pa.concat_tables([changes, rivals]),
             pa.chunked_array([indexes, indexes]),
             pa.chunked_array([*record_keys.chunks, *record_keys.chunks]),
@@ -179,29 +203,29 @@ class Upsert:
 
     def _complete_from(self, replaced: pa.Table) -> pa.Table:
         """Returns the partial changes that replace these stored rows, with the stored values for their placeholders."""
-        replaced = replaced.filter(self._changes.survive_truncations(replaced, self._applied_truncations))
+        replaced = replaced.filter(self.changes.survive_truncations(replaced, self.applied_truncations))
         keys = self._keys_of(replaced)
-        partial = self._partial.filter(pc.is_in(self._partial[KEY], keys))
+        partial = self.partial.filter(pc.is_in(self.partial[KEY], keys))
 
         # Treats each stored row as an earlier change of its key.
         earlier = replaced.append_column(IS_DELETED, pa.repeat(False, len(keys)))
         earlier = earlier.append_column(KEY, keys)
         earlier = earlier.filter(pc.is_in(keys, partial[KEY].combine_chunks()))
         history = pa.concat_tables([earlier, partial])
-        return self._changes.fill_placeholders(history, row_numbers(len(history)))
+        return self.changes.fill_placeholders(history, row_numbers(len(history)))
 
     def _keys_of(self, stored: pa.Table) -> pa.Array:
-        if self._stores_canonical_keys:
+        if self.stores_canonical_keys:
             return stored[self.state.record.key].cast(pa.large_binary()).combine_chunks()
-        return self._changes.keys_of(stored)
+        return self.changes.keys_of(stored)
 
     def _read(self, readers: Readers, file: DataFile, names: list[str] | None = None) -> Iterator[pa.Table]:
         return (pa.table(pa.record_batch(rows)) for rows in readers.fields(file, self.state, names))
 
     def _new_rows(self, changes: pa.Table) -> Iterator[TableRows]:
         """Converts changes to rows of the table."""
-        rows = self._changes.without_placeholders(changes).drop_columns([KEY, IS_DELETED])
-        if self._stores_canonical_keys:
+        rows = self.changes.without_placeholders(changes).drop_columns([KEY, IS_DELETED])
+        if self.stores_canonical_keys:
             index = rows.column_names.index(self.state.record.key)
             rows = rows.set_column(index, rows.field(index), changes[KEY].cast(rows.field(index).type))
         return _batches(rows)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 from dataclasses import replace
+from datetime import date
 from typing import NamedTuple
 
 from headwater._clients.types import Offsets
@@ -35,6 +36,18 @@ class RunBounds(NamedTuple):
 
     def wanted(self, partition: int) -> range:
         return range(self.ends.get(partition, sys.maxsize))
+
+
+class CommitBounds(NamedTuple):
+    """Which records one commit takes."""
+
+    # The stored state with the options of this run, or the initial state of a new table. The records begin there.
+    before: State
+    ends: dict[int, int]
+    # Older records are left out.
+    first_day: date
+    # Whether no further commit of this run brings later records.
+    is_last: bool
 
 
 def resolve_bounds(feed: Feed, stored: State | None, partitioning: Partitioning) -> RunBounds:

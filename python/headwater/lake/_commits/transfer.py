@@ -21,7 +21,7 @@ from headwater._runtime.waits import interruptible, sleep
 from headwater.lake._commits import checks
 from headwater.lake._commits.failures import clear_failure, recording_failures
 from headwater.lake._commits.maintenance import Maintenance
-from headwater.lake._commits.positions import RunBounds, commit_ends, end_offsets, resolve_bounds
+from headwater.lake._commits.positions import CommitBounds, RunBounds, commit_ends, end_offsets, resolve_bounds
 from headwater.lake._commits.retention import prune
 from headwater.lake._commits.retype import retype
 from headwater.lake._commits.row_filter import SendDeadLetters
@@ -217,9 +217,9 @@ class Transfer:
         takes_all = table.state is None and table.scratch and not (is_following or self._commit_records)
         ends = commit_ends(self._feed.plans, state, goal, sys.maxsize if takes_all else self.records_max)
         is_last = not (is_following or total_lag(ends, goal))
-        first_day = self._maintenance.first_day or date.min
-        location = self.open().name
-        self._writer.commit(self._feed, table, state, ends, is_last=is_last, first_day=first_day, location=location)
+        self._writer.commit(
+            self._feed, table, CommitBounds(state, ends, self._maintenance.first_day or date.min, is_last)
+        )
 
 
 def _needs_commit(table: Table, state: State) -> bool:

@@ -7,14 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from datetime import date
 
 from headwater._clients.types import Offsets
 from headwater._headwater import ExportPlan, Migration, TableRows
 from headwater._runtime.checkpoints import describe_expired_keys
 from headwater._runtime.dead_letters import BadRecord
 from headwater.lake._commits import checks
-from headwater.lake._commits.positions import end_offsets
+from headwater.lake._commits.positions import CommitBounds, end_offsets
 from headwater.lake._commits.row_filter import RowFilter, SendDeadLetters
 from headwater.lake._messages import listed, log, warn
 from headwater.lake._options import Settings
@@ -51,26 +50,9 @@ class Writer:
         """Takes the position of a newly loaded table, and forgets the rows of an attempt that has failed."""
         self.progress = replace(self.progress, lag=lag, end_offsets=ends, uncommitted=0)
 
-    def commit(
-        self,
-        feed: Feed,
-        table: Table,
-        before: State,
-        ends: dict[int, int],
-        *,
-        is_last: bool,
-        first_day: date,
-        location: str,
-    ) -> None:
-        """Commits the records from the offsets of `before` up to `ends`.
-
-        Args:
-            before: the stored state with the options of this run, or the initial state of a new table.
-            is_last: whether no further commit of this run brings later records.
-            first_day: older records are left out.
-            location: where readers will find the table. During an overwrite, `table` is in another place.
-        """
-        records, after = feed.read_next(table, before, ends)
+    def commit(self, feed: Feed, table: Table, bounds: CommitBounds) -> None:
+        before = bounds.before
+        records, after = feed.read_next(table, before, bounds.ends)
         self._check(table, records, before, after)
         outdated = _outdated_files(table, before, after)
         self._warn_before_commit(feed, table.state, before, after)
@@ -84,14 +66,14 @@ class Writer:
         rows = self._counted(row_filter.good_rows())
         if after.is_current_state:
             # Only the current state needs pyarrow.
-            from headwater.lake._commits.current import Upsert
+            from headwater.lake._commits.current import read_changes
 
-            upsert = Upsert(records, rows, after, was_provisional=before.is_provisional, is_last=is_last)
+            upsert = read_changes(records, rows, after, bounds)
             with committing(table, upsert.state, self._settings.encoding) as commit:
                 upsert.write(commit, table.files(), outdated)
             bad_rows = upsert.bad_rows
         else:
-            with committing(table, after, self._settings.encoding, first_day) as commit:
+            with committing(table, after, self._settings.encoding, bounds.first_day) as commit:
                 for file in outdated:
                     commit.rewrite([file])
                 commit.append(rows)
@@ -103,9 +85,9 @@ class Writer:
         if table.lists_files and outdated and (dropped := _dropped_fields(before, after)):
             log.warning("earlier versions of the table still have %s, until they expire", listed(dropped))
         if changed and not table.lists_files:
-            warn_about_hidden_columns(location, after)
+            warn_about_hidden_columns(table.name, after)
         if commit.expired_rows and (level := after.partitioning.time_level):
-            problem = f"`retention` only keeps the days from {level.start_of_period(first_day)}"
+            problem = f"`retention` only keeps the days from {level.start_of_period(bounds.first_day)}"
             warn(f"{problem}; older records left out: {commit.expired_rows:,}", arguments={"retention": None})
 
     def _check(self, table: Table, records: ExportPlan, before: State, after: State) -> None:

@@ -134,6 +134,8 @@ class ParquetDirectory(Table):
             root = scratch.new_path() / "table"
             root.mkdir(parents=True)
             new = ParquetDirectory(LocalStore(root, is_private=True))
+            # Messages name the location where readers will find it.
+            new.name = self.name
             yield new
             new.refresh()
             if (state := new.state) is None:
