@@ -6,6 +6,7 @@ from unittest.mock import Mock, patch
 
 from headwater import lake
 from headwater._clients.types import Offsets
+from headwater.lake._workers.round import Ending
 from headwater.lake._workers.topic import TopicExport
 
 
@@ -15,7 +16,7 @@ def test_a_recreated_topic_with_the_same_ends_is_due() -> None:
     topic.note(Offsets({0: 4}, "first"))
     with patch("headwater.lake._workers.topic.Round"):
         topic.begin_round(is_following=True, on_end=Mock())
-    topic.end_round(Mock(error=None, has_caught_up=True))
+    topic.end_round(Ending.DONE)
     topic.note(Offsets({0: 4}, "first"))
     assert topic.due_at(0, commit_seconds=1) is None
     topic.note(Offsets({0: 4}, "second"))

@@ -7,7 +7,7 @@ from headwater._process.extras import require
 from headwater.errors import MisuseError
 from headwater.lake._messages import listed
 from headwater.lake._options import Settings
-from headwater.lake._records.feed import Feed
+from headwater.lake._records.feed import Feed, check_topic
 from headwater.lake._records.plans import start_offsets_of
 from headwater.lake._state.partitioning import Partitioning
 from headwater.lake._state.reading import Reading
@@ -45,6 +45,18 @@ def check_keeps_rules(table: Table, given: Reading) -> None:
             hint="repeat them in `drop`, `hash` and `filter`; to give them up, delete the table",
             arguments=dict.fromkeys(["drop", "hash", "filter"]),
         )
+
+
+def check_can_hold(stored: State, topic: str) -> None:
+    """Rejects a hold on records that a table will never read."""
+    check_topic(stored, topic)
+    for name, is_limited in [("partitions", stored.reading.rows.partitions), ("end", stored.reading.rows.times[1])]:
+        if is_limited:
+            raise MisuseError(
+                f"the table was created with `{name}`, so `hold_retention` would keep the other records forever",
+                hint="leave out `hold_retention`, or export the whole topic to a new table",
+                arguments={name: None, "hold_retention": None},
+            )
 
 
 def check_has_records(feed: Feed, table: Table) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from dataclasses import replace
 from datetime import date
 
@@ -66,7 +67,7 @@ class Transfer:
         self.settings = settings
         # The options that still apply, also to the exporter's next run. A table is only overwritten or retyped once.
         self.options = settings.write
-        # The group with which the table holds the retention of its topic, once the worker has chosen one.
+        # The group with which the table holds the retention of its topic, once `claim` has chosen one.
         self.retention_group: str | None = None
         bad_records = Destination.DEAD_LETTERS if send_dead_letters else Destination.TABLE
         self._feed = Feed(_plans_for(topic, settings), bad_records, warn_of_loss)
@@ -125,11 +126,24 @@ class Transfer:
         reading = Reading(rows=Rows(state.reading.rows.partitions))
         return start_offsets_of(plans.plan(reading, state.position.checkpoint))
 
+    def claim(self, default_group: str, *, is_following: bool) -> None:
+        """Chooses the `retention_group`: the user's, or else the table's own, or else the default."""
+        # Load the newest version.
+        self.close()
+        table = self.open()
+        stored = table.state
+        with self._recording_failures(table, is_following):
+            if stored and not (self.options.overwrite and table.can_overwrite):
+                checks.check_can_hold(stored, self.topic)
+        old = stored.group if stored and stored.topic == self.topic else None
+        self.retention_group = self.options.group or old or default_group
+        if old not in (None, self.retention_group):
+            log.warning("the table no longer commits to the group `%s`, so remove that from `retention.groups`", old)
+
     def catch_up(self, *, is_following: bool) -> None:
         """Commits the records that exist now, and then maintains the table."""
         table = self.open()
-        is_unattended = is_following or self.settings.is_one_of_many
-        with recording_failures(table, self.topic, is_unattended=is_unattended), interruptible(), storage_errors():
+        with self._recording_failures(table, is_following), interruptible(), storage_errors():
             if self.options.overwrite and table.state:
                 state = self._overwrite(table, is_following)
             else:
@@ -140,6 +154,9 @@ class Transfer:
             self._caught_up = state
             self._maintenance.end_round(table, state, is_following=is_following)
         clear_failure(table, self._feed.plans, state)
+
+    def _recording_failures(self, table: Table, is_following: bool) -> AbstractContextManager[None]:
+        return recording_failures(table, self.topic, is_unattended=is_following or self.settings.is_one_of_many)
 
     def _overwrite(self, table: Table, is_following: bool) -> State:
         checks.check_keeps_rules(table, self._feed.plans.given)

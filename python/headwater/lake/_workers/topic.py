@@ -10,6 +10,8 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
+from typing import NamedTuple
 
 from headwater._clients.types import Offsets
 from headwater._runtime.worker import Goal, backoff_seconds, is_temporary
@@ -17,7 +19,7 @@ from headwater.errors import OffsetError
 from headwater.lake._commits.transfer import Transfer
 from headwater.lake._messages import log
 from headwater.lake._progress import Progress, total_lag
-from headwater.lake._workers.round import Round
+from headwater.lake._workers.round import Ending, Failed, Round
 from headwater.lake._workers.selection import Found, is_missing_topic
 
 # How often a table without new records is loaded, so that its `retention` applies.
@@ -37,8 +39,15 @@ class LastFailure:
     # The number of failed attempts since the run had made this many commits.
     failures: int
     commits: int
-    # As in `Round`.
+    # As in `Failed`.
     unread: Offsets | None
+
+
+class _Target(NamedTuple):
+    """What a round has reached once it has caught up."""
+
+    goals: set[Goal]
+    ends: Offsets | None
 
 
 class TopicExport:
@@ -62,9 +71,8 @@ class TopicExport:
         self._is_alone = not transfer.settings.is_one_of_many
         self._retries = retries
         self._default_group = default_group
-        # The goals and the ends that the running round reaches if it catches up.
-        self._round_goals: set[Goal] = set()
-        self._round_ends: Offsets | None = None
+        # That of the running round; None if it only claims the table.
+        self._target: _Target | None = None
         self._failure: LastFailure | None = None
         self._found: Found = None
         # The ends that the last successful round has reached. While lookups find the same, no round is needed.
@@ -130,23 +138,26 @@ class TopicExport:
             # A round would wait for the same answer, and keep its thread from the others. It stores any other error.
             self._fail(found, self._failure.unread if self._failure else None)
             return
-        self._round_goals = set(self.goals)
-        self._round_ends = self._ends
-        self.round = Round(self.transfer, self.group_to_claim, on_end)
-        self.round.is_following = is_following
+        if group := self.group_to_claim:
+            # A claim is quick, so the retention of all topics is held before the first long export begins.
+            self._target = None
+            step = partial(self.transfer.claim, group, is_following=is_following)
+        else:
+            self._target = _Target(set(self.goals), self._ends)
+            step = partial(self.transfer.catch_up, is_following=is_following)
+        self.round = Round(self.transfer, step, on_end)
         self.round.start()
 
-    def end_round(self, round: Round) -> None:
-        """Takes the result of its round, which must be over."""
+    def end_round(self, outcome: Ending | Failed) -> None:
         self.round = None
-        if round.error:
-            self._fail(round.error, round.unread)
-        elif round.has_caught_up:
+        if isinstance(outcome, Failed):
+            self._fail(outcome.error, outcome.unread)
+        elif outcome is Ending.DONE and self._target:
             if self._failure:
                 log.info("%s: running again", self.name)
             self._failure = None
-            self._exported_ends = self._round_ends
-            self.goals -= self._round_goals
+            self._exported_ends = self._target.ends
+            self.goals -= self._target.goals
 
     def _fail(self, error: BaseException, unread: Offsets | None) -> None:
         last = self._failure

@@ -167,8 +167,10 @@ class ExportWorker(Worker):
                 self._idle = [other for other in self._idle if other is not topic]
 
     def _end_rounds(self) -> None:
-        for topic in [topic for topic, round in self._running.items() if round.is_over]:
-            topic.end_round(self._running.pop(topic))
-            self._idle.append(topic)
+        for topic, round in list(self._running.items()):
+            if round.outcome:
+                del self._running[topic]
+                topic.end_round(round.outcome)
+                self._idle.append(topic)
         while len(self._idle) > IDLE_TABLES_MAX:
             self._idle.pop(0).transfer.close()
