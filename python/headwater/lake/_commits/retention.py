@@ -45,7 +45,7 @@ def _prune_loaded(table: Table, first_day: date | None, accepted_gap: str | None
         table.check_no_gap()
     if expired or missing:
         state = table.state.with_deleted_rows_in(file.folder for file in expired + missing)
-        transaction = table.begin(state, deletes_replaced=state.is_current_state)
+        transaction = table.begin(state)
         transaction.remove(state, expired + missing)
     elif unused:
         commit_nothing(table)

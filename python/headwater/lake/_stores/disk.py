@@ -47,10 +47,9 @@ def sync(path: Path) -> None:
             raise
 
 
-def rename(source: Path, target: Path) -> Path:
+def rename(source: Path, target: Path) -> None:
     """Renames a file or a directory, and replaces a file with the new name."""
     when_closed(lambda: source.replace(target), target if target.exists() else source)
-    return target
 
 
 def try_rename(source: Path, target: Path) -> bool:

@@ -77,7 +77,7 @@ class Commit:
         self._state = state
         self._scratch = scratch
         self._encoding = encoding
-        self._transaction = table.begin(state, deletes_replaced=state.is_current_state)
+        self._transaction = table.begin(state)
         self._columns = self._transaction.columns.with_plain_types()
         self._file_columns = self._transaction.file_columns.with_plain_types()
 
@@ -110,7 +110,7 @@ class Commit:
     def rebase(self, state: State) -> None:
         """Continues with the version that the table has loaded since. It must have the same columns."""
         self._state = state
-        self._transaction = self._table.begin(state, deletes_replaced=state.is_current_state)
+        self._transaction = self._table.begin(state)
 
     def finish(self) -> None:
         """Commits the files that were written."""

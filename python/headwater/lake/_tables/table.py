@@ -210,10 +210,10 @@ class Table(ABC):
         """Completes the last commit, whose writer may have been killed."""
 
     @abstractmethod
-    def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
+    def begin(self, state: State) -> Transaction:
         """Begins a transaction that gives the table the columns of `state`.
 
-        With `deletes_replaced`, its commit also deletes the files that earlier commits have replaced, once running
+        For a current state, its commit also deletes the files that earlier commits have replaced, once running
         queries have had time to finish.
         """
 

@@ -45,6 +45,14 @@ def _entry_path(version: int) -> str:
     return f"{LOG}/{version:020}.json"
 
 
+def parse_entry(entry: bytes) -> list[Action]:
+    return [json.loads(line) for line in entry.splitlines() if line]
+
+
+def entry_of(actions: Iterable[Action]) -> bytes:
+    return "".join(f"{json.dumps(action)}\n" for action in actions).encode()
+
+
 def commit_info(actions: Iterable[Action]) -> Action:
     return next((action["commitInfo"] for action in actions if "commitInfo" in action), {})
 
@@ -67,13 +75,13 @@ class DeltaLog:
         if entry is None:
             return None
         try:
-            return [json.loads(line) for line in entry.splitlines() if line]
+            return parse_entry(entry)
         except ValueError:
             raise self._error(f"`{_entry_path(version)}` is damaged") from None
 
     def append(self, version: int, actions: list[Action]) -> bytes:
         """Commits an entry and returns it, or raises `ConflictError`."""
-        entry = "".join(f"{json.dumps(action)}\n" for action in actions).encode()
+        entry = entry_of(actions)
         self.store.write_if(_entry_path(version), entry, None)
         return entry
 

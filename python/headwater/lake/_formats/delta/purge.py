@@ -18,7 +18,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from headwater.lake._formats.delta.actions import Action
-from headwater.lake._formats.delta.log import CHECKSUM_FILE, DOWNLOADS_MAX, LOG, DeltaLog
+from headwater.lake._formats.delta.log import CHECKSUM_FILE, DOWNLOADS_MAX, LOG, DeltaLog, entry_of, parse_entry
 from headwater.lake._formats.delta.version import Version
 
 _COMPACTED_FILE = re.compile(r"[0-9]{20}\.[0-9]{20}\.compacted\.json")
@@ -60,10 +60,9 @@ def _purged_files(log: DeltaLog, version: Version, remaining: Remaining) -> dict
         if content is None:
             return None
         if name.endswith(".json"):
-            kept = purged([json.loads(line) for line in content.splitlines() if line])
+            kept = purged(parse_entry(content))
             # An entry must not be empty.
-            lines = (f"{json.dumps(action)}\n" for action in kept or [{"commitInfo": {}}])
-            return None if kept is None else "".join(lines).encode()
+            return None if kept is None else entry_of(kept or [{"commitInfo": {}}])
         checkpoint = pq.ParquetFile(pa.BufferReader(content)).read()
         kept = purged(checkpoint.to_pylist())
         if kept is None:

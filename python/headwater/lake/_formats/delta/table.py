@@ -101,8 +101,8 @@ class DeltaTable(SharedTable):
     def set_failure(self, failure: Failure | None) -> None:
         write_failure(self.store, failure)
 
-    def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
-        return DeltaTransaction(self.log, self.version, state, self._use, deletes_replaced=deletes_replaced)
+    def begin(self, state: State) -> Transaction:
+        return DeltaTransaction(self.log, self.version, state, self._use)
 
     def delete_history(self) -> None:
         files = self.entries()

@@ -38,20 +38,11 @@ from headwater.lake._tables.table import EPOCH, Transaction
 class DeltaTransaction(Transaction):
     """Writes one or two entries of the log. `on_commit` gets the version after each."""
 
-    def __init__(
-        self,
-        log: DeltaLog,
-        version: Version,
-        state: State,
-        on_commit: Callable[[Version], None],
-        *,
-        deletes_replaced: bool,
-    ) -> None:
+    def __init__(self, log: DeltaLog, version: Version, state: State, on_commit: Callable[[Version], None]) -> None:
         _check_writable(version)
         self._log = log
         self._version = version
         self._on_commit = on_commit
-        self._deletes_replaced = deletes_replaced
         self._change = change = version.schema.change_for(state)
         self._partition_columns = names = change.new_partitioning or version.partition_columns
         # A field stays in the files, because its partition cannot tell empty text from null.
@@ -78,7 +69,7 @@ class DeltaTransaction(Transaction):
         before = self._version.schema.state
         rewritten = [file for file in files if file.replaces]
         is_merge = state == before and rewritten
-        expired = expired_paths(self._log, self._version) if before and (self._deletes_replaced or is_merge) else ()
+        expired = expired_paths(self._log, self._version) if before and (state.is_current_state or is_merge) else ()
         if before and not (state.current or removed) and 0 < len(rewritten) < len(files):
             # All files of an entry must have the same `dataChange`, and streams must only get the new rows.
             self._write_entry(replace(state, position=before.position), rewritten, ())
@@ -152,7 +143,7 @@ class DeltaTransaction(Transaction):
         # Name no columns for statistics yet, because the first records can still drop them.
         if state.is_provisional:
             defaults = {}
-        if self._deletes_replaced:
+        if state.is_current_state:
             defaults["delta.deletedFileRetentionDuration"] = f"interval {KEPT_SECONDS} seconds"
         # The property only names the partitions, so that it does not change with their offsets.
         partitions = replace(state.position, offsets=dict.fromkeys(state.offsets, 0), last_records={})

@@ -10,5 +10,6 @@ columns        changes of the columns and of the partitioning
 manifests      writes a snapshot
 updates        the content of the request
 snapshots      searches and expires snapshots
+own_files      finds the files that exports have written, for a purge
 files          how pyiceberg accesses disks and buckets
 """

@@ -38,7 +38,7 @@ class Backend(ABC):
         """Returns the newest version; None if the table does not exist."""
 
     @abstractmethod
-    def create(self, state: State, *, deletes_replaced: bool) -> PyIcebergTable:
+    def create(self, state: State) -> PyIcebergTable:
         """Returns the empty table on which the first commit builds, unless another writer has created one first."""
 
     @abstractmethod
@@ -63,7 +63,7 @@ class Backend(ABC):
         """Stores local files, each at a `data_location`."""
 
     @abstractmethod
-    def deletable(self, table: PyIcebergTable, *, deletes_replaced: bool) -> Callable[[str], bool] | None:
+    def deletable(self, table: PyIcebergTable, state: State) -> Callable[[str], bool] | None:
         """Returns a test for the data files that may be deleted with their snapshots; None to delete nothing."""
 
     @abstractmethod

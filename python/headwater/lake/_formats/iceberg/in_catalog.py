@@ -9,8 +9,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from pyiceberg import catalog as catalogs
 from pyiceberg import exceptions
-from pyiceberg.catalog import Catalog, delete_files
+from pyiceberg.catalog import Catalog
 from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.io import FileIO
 from pyiceberg.serializers import FromInputFile
@@ -24,6 +25,7 @@ from headwater.lake._formats.iceberg.catalogs import create_table, open_catalog
 from headwater.lake._formats.iceberg.columns import new_table
 from headwater.lake._formats.iceberg.glue import for_commits
 from headwater.lake._formats.iceberg.own_files import own_data_files, unlisted_metadata_files
+from headwater.lake._formats.iceberg.snapshots import delete_files
 from headwater.lake._formats.iceberg.transaction import FORMAT_VERSION_MAX
 from headwater.lake._formats.iceberg.updates import Updates
 from headwater.lake._formats.shared import STATE_PROPERTY
@@ -57,10 +59,10 @@ class CatalogBackend(Backend):
             return table
         return None
 
-    def create(self, state: State, *, deletes_replaced: bool) -> PyIcebergTable:
+    def create(self, state: State) -> PyIcebergTable:
         schema, spec = new_table(state)
         properties = {STATE_PROPERTY: state.to_text(), "format-version": str(FORMAT_VERSION_MAX)}
-        if deletes_replaced:
+        if state.is_current_state:
             properties[TableProperties.METADATA_DELETE_AFTER_COMMIT_ENABLED] = "true"
         create_table(self._catalog, self.name, schema=schema, partition_spec=spec, properties=properties)
         if table := self.load():
@@ -99,9 +101,9 @@ class CatalogBackend(Backend):
             with local.open("rb") as source, self.io().new_output(location).create(overwrite=True) as target:
                 shutil.copyfileobj(source, target)
 
-    def deletable(self, table: PyIcebergTable, *, deletes_replaced: bool) -> Callable[[str], bool] | None:
+    def deletable(self, table: PyIcebergTable, state: State) -> Callable[[str], bool] | None:
         # Otherwise, expiry is left to the maintenance of the catalog.
-        return (lambda _: True) if deletes_replaced else None
+        return (lambda _: True) if state.is_current_state else None
 
     def _send(self, base: PyIcebergTable, updates: Updates, denied: str) -> PyIcebergTable:
         requirements = (*updates.requirements, update.AssertTableUUID(uuid=base.metadata.table_uuid))
@@ -110,7 +112,8 @@ class CatalogBackend(Backend):
             metadata = response.metadata
             if property_as_bool(metadata.properties, TableProperties.METADATA_DELETE_AFTER_COMMIT_ENABLED, False):
                 before = {each.metadata_file for each in base.metadata.metadata_log}
-                delete_files(base.io, before - {each.metadata_file for each in metadata.metadata_log}, "metadata")
+                dropped = before - {each.metadata_file for each in metadata.metadata_log}
+                catalogs.delete_files(base.io, dropped, "metadata")
         return PyIcebergTable(base.name(), metadata, response.metadata_location, base.io, base.catalog, base.config)
 
     def own_data_files(self, table: PyIcebergTable) -> set[str]:
@@ -118,14 +121,12 @@ class CatalogBackend(Backend):
 
     def purge_metadata(self, table: PyIcebergTable) -> None:
         # A version only lists the last ones before it, so the oldest of these leads to the others.
-        io = self.io()
+        table = self.with_credentials(table)
         paths: list[str] = []
         metadata = table.metadata
         with suppress(FileNotFoundError):
             while earlier := [each.metadata_file for each in metadata.metadata_log]:
                 paths = earlier + paths
-                metadata = FromInputFile.table_metadata(io.new_input(earlier[0]))
+                metadata = FromInputFile.table_metadata(table.io.new_input(earlier[0]))
         # The oldest one goes first, so that another attempt still finds the rest.
-        for path in paths:
-            with suppress(FileNotFoundError):
-                io.delete(path)
+        delete_files(table, paths)

@@ -115,7 +115,7 @@ class DirectoryBackend(Backend):
         while (newest := self._newest()) and self.store.read(HINT) != b"%d" % newest:
             self.store.write(HINT, b"%d" % newest)
 
-    def create(self, state: State, *, deletes_replaced: bool) -> PyIcebergTable:
+    def create(self, state: State) -> PyIcebergTable:
         # Version 0 only exists in memory. The first commit writes version 1.
         properties = {STATE_PROPERTY: state.to_text()}
         return self._table(new_table_metadata(*new_table(state), UNSORTED_SORT_ORDER, self.name, properties), 0)
@@ -129,9 +129,9 @@ class DirectoryBackend(Backend):
     def upload(self, files: Mapping[str, Path]) -> None:
         self.store.upload({self.in_store(location): local for location, local in files.items()})
 
-    def deletable(self, table: PyIcebergTable, *, deletes_replaced: bool) -> Callable[[str], bool]:
+    def deletable(self, table: PyIcebergTable, state: State) -> Callable[[str], bool]:
         table_id = str(table.metadata.table_uuid)
-        return lambda location: deletes_replaced or is_own_data_path(table_id, self.in_store(location))
+        return lambda location: state.is_current_state or is_own_data_path(table_id, self.in_store(location))
 
     def _send(self, base: PyIcebergTable, updates: Updates, denied: str) -> PyIcebergTable:
         previous = _version(basename(base.metadata_location))

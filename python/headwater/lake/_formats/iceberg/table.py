@@ -78,14 +78,14 @@ class IcebergTable(SharedTable):
     def recover(self) -> None:
         self._backend.recover()
 
-    def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
+    def begin(self, state: State) -> Transaction:
         if self._version.table is None:
-            created = self._backend.create(state, deletes_replaced=deletes_replaced)
+            created = self._backend.create(state)
             self._use(created)
             if self.state or created.properties.get(STATE_PROPERTY) != state.to_text():
                 # Another writer has created it first.
                 raise ConflictError
-        return IcebergTransaction(self._backend, self._version, state, self._use, deletes_replaced=deletes_replaced)
+        return IcebergTransaction(self._backend, self._version, state, self._use)
 
     def delete_history(self) -> None:
         table = self._loaded

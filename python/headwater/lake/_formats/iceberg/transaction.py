@@ -66,13 +66,7 @@ class IcebergTransaction(Transaction):
     """Collects changes of the columns and new snapshots, and commits them once. `on_commit` gets each new version."""
 
     def __init__(
-        self,
-        backend: Backend,
-        version: Version,
-        state: State,
-        on_commit: Callable[[PyIcebergTable], None],
-        *,
-        deletes_replaced: bool,
+        self, backend: Backend, version: Version, state: State, on_commit: Callable[[PyIcebergTable], None]
     ) -> None:
         assert version.table is not None
         self.uploads: list[str] = []
@@ -81,7 +75,6 @@ class IcebergTransaction(Transaction):
         self._version = version
         self._base = loaded = version.table
         self._on_commit = on_commit
-        self._deletes_replaced = deletes_replaced
         _check_writable(backend.name, loaded)
         self._change = change = version.schema.change_for(state)
         # A retyped column gets a new id. Readers then fail if an earlier partitioning has the old one as its source.
@@ -129,9 +122,9 @@ class IcebergTransaction(Transaction):
                 self._discard_manifests()
             raise
         self._on_commit(committed)
-        may_delete = backend.deletable(committed, deletes_replaced=self._deletes_replaced)
+        may_delete = backend.deletable(committed, state)
         if may_delete and committed.properties.get("gc.enabled", "true").lower() != "false":
-            self._clean_up(committed, may_delete)
+            self._clean_up(committed, state, may_delete)
 
     def _discard_manifests(self) -> None:
         """Deletes the manifests of a rejected commit, which may have values of rows that the other writer has erased.
@@ -189,10 +182,10 @@ class IcebergTransaction(Transaction):
         self.uploads += located
         return entries
 
-    def _clean_up(self, table: PyIcebergTable, may_delete: Callable[[str], bool]) -> None:
+    def _clean_up(self, table: PyIcebergTable, state: State, may_delete: Callable[[str], bool]) -> None:
         """Removes old snapshots and their files. The commit is complete without this."""
         try:
-            if self._deletes_replaced and (expired := expired_snapshots(table.metadata, KEPT_SECONDS)):
+            if state.is_current_state and (expired := expired_snapshots(table.metadata, KEPT_SECONDS)):
                 table = self._backend.commit(table, snapshot_removal(expired))
                 self._on_commit(table)
             with self._backend.errors("delete files of"):

@@ -78,7 +78,7 @@ class ParquetDirectory(Table):
         else:
             self._loaded.replace_with(replace(self._loaded.manifest, error=failure.to_text() if failure else None))
 
-    def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
+    def begin(self, state: State) -> Transaction:
         return _DirectoryTransaction(self, state)
 
     def commit(
