@@ -226,6 +226,11 @@ def test_a_run_that_commits_must_pass_the_cause_to_clear_the_error(directory: La
     directory.export()
     directory.send([{"v": 2}])
     before = headwater.scan(directory.topic, directory.target).end_offsets
+    # A record from the future must not hide the older ones behind it.
+    future_ms = 1000 * (int(datetime.now(UTC).timestamp()) + 1800)
+    with headwater.Producer(directory.target) as producer:
+        for partition in before:
+            producer.produce(directory.topic, '{"v": 3}', partition=partition, timestamp=future_ms)
     directory.send([{"v": "x"}])
     after = headwater.scan(directory.topic, directory.target).end_offsets
     with pytest.raises(CorruptRecordError):
