@@ -369,12 +369,10 @@ impl Reconciler {
             partition.leave();
         }
         self.context.replication.assign(&partitions.iter().collect::<Vec<_>>());
-        for partition in partitions {
-            let log_dir = self.context.partitions.log_dir.clone();
-            let id = partition.id().clone();
-            if let Err(error) = self.context.env.blocking(move || log_dir.delete_log(&id)).await {
-                tracing::error!(partition = %partition.id(), %error, "cannot delete the log");
-            }
+        let log_dir = self.context.partitions.log_dir.clone();
+        let ids = Vec::from_iter(partitions.iter().map(|partition| partition.id().clone()));
+        if let Err(error) = self.context.env.blocking(move || log_dir.delete_logs(&ids)).await {
+            tracing::error!(%error, "cannot delete a log");
         }
     }
 

@@ -174,13 +174,17 @@ impl LogDir {
         }
         let mut to_open = Vec::new();
         let mut stray = Vec::new();
+        let mut deleted = Vec::new();
         for (placement, found) in placed {
             match placement {
                 Placement::Open(identity, config) => to_open.push((found, identity, config)),
                 Placement::Stray => stray.extend(self.set_aside(&found.topic_partition)?),
-                Placement::Delete => self.delete_log(&found.topic_partition)?,
+                Placement::Delete => deleted.push(found.topic_partition),
                 Placement::Ignore => {}
             }
+        }
+        if !deleted.is_empty() {
+            self.delete_logs(&deleted)?;
         }
         Ok((to_open, stray))
     }

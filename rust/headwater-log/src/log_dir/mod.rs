@@ -433,7 +433,17 @@ impl LogDir {
     /// # Errors
     /// [`StorageError`].
     pub fn delete_log(&self, partition: &TopicPartition) -> Result<(), StorageError> {
-        self.0.remove_folder(partition, Removal::Delete).map(drop)
+        self.delete_logs(std::slice::from_ref(partition))
+    }
+
+    /// Like [`LogDir::delete_log`] for each partition, but writes the checkpoints only once. Blocking.
+    ///
+    /// # Errors
+    /// The first [`StorageError`]. The other partitions are deleted all the same.
+    pub fn delete_logs(&self, partitions: &[TopicPartition]) -> Result<(), StorageError> {
+        let remove = |partition| self.0.remove_folder(partition, Removal::Delete).map(drop);
+        let removed = partitions.iter().map(remove).fold(Ok(()), Result::and);
+        removed.and(self.0.note_removals())
     }
 
     /// Closes the log of an unknown topic, if it is open, and renames its folder to `….<uuid>-stray`. The records are
@@ -446,7 +456,8 @@ impl LogDir {
             // Journal entries refer to the folder by name, so they cannot be restored after the rename.
             log.flush()?;
         }
-        self.0.remove_folder(partition, Removal::SetAside)
+        let moved = self.0.remove_folder(partition, Removal::SetAside)?;
+        self.0.note_removals().map(|()| moved)
     }
 
     /// Writes all checkpoints, and the indexes and snapshots that shorten the next recovery. Blocking. Also runs

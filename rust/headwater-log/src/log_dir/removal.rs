@@ -45,7 +45,8 @@ impl Removal {
 pub(super) type Delayed = BTreeMap<TopicPartition, Removal>;
 
 impl Shared {
-    /// Closes a log and renames its folder. Returns the new path, or `None` if it was not renamed.
+    /// Closes a log and renames its folder. Returns the new path, or `None` if it was not renamed. Call
+    /// [`Shared::note_removals`] afterwards.
     pub(super) fn remove_folder(
         self: &Arc<Self>,
         partition: &TopicPartition,
@@ -79,12 +80,26 @@ impl Shared {
         }
     }
 
+    /// Takes the removed folders out of the checkpoints. These list every partition, so writing them after each folder
+    /// of a large topic would take minutes.
+    pub(super) fn note_removals(&self) -> Result<(), StorageError> {
+        match self.write_checkpoints() {
+            // The names are already free, and deleting the files may free the space that the checkpoints need.
+            Err(error @ StorageError::Temporary { .. }) => {
+                tracing::warn!(%error, "writing checkpoints later");
+                Ok(())
+            }
+            outcome => outcome,
+        }
+    }
+
     /// Renames the folder of a partition if that was delayed.
     pub(super) fn finish_removal(&self, disk: &Disk, partition: &TopicPartition) -> Result<(), StorageError> {
         let mut delayed = self.delayed.lock();
         if let Some(removal) = delayed.get(partition) {
             self.move_folder(disk, partition, *removal)?;
             delayed.remove(partition);
+            self.note_removals()?;
         }
         Ok(())
     }
@@ -157,14 +172,6 @@ impl Shared {
         };
         self.checkpoints().carried.remove(partition);
         self.unopened.lock().remove(partition);
-        match self.write_checkpoints() {
-            // The name is already free. Continue, because deleting it may free the space that the checkpoints
-            // need.
-            Err(error @ StorageError::Temporary { .. }) => {
-                tracing::warn!(%error, "writing checkpoints later")
-            }
-            other => other?,
-        }
         if let (Removal::Delete, Some(moved)) = (removal, &moved) {
             self.flusher.pacer.remove_folder(moved.clone());
         }

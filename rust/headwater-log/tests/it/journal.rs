@@ -61,6 +61,22 @@ fn a_new_log_takes_four_syncs() {
 }
 
 #[test]
+fn deleting_many_logs_writes_the_checkpoints_once() {
+    sim::run(1, |env| async move {
+        let (directory, _) = start(&env).await;
+        let names =
+            Vec::from_iter((0..20).map(|index| create(&directory, index).identity().topic_partition()));
+        directory.checkpoint().unwrap();
+        let before = env.disk().counters().calls(Operation::Sync);
+        directory.delete_logs(&names[1..]).unwrap();
+        assert_eq!(env.disk().counters().calls(Operation::Sync) - before, 1);
+        drop(directory);
+        let (_directory, loaded) = start(&env.power_cut().await).await;
+        assert_eq!((loaded.logs.len(), loaded.failed.len()), (1, 0));
+    });
+}
+
+#[test]
 fn the_epochs_of_a_new_log_survive_a_power_failure_without_their_file() {
     for seed in 0..50 {
         sim::run(seed, |env| async move {
