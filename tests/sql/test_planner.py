@@ -531,3 +531,9 @@ def test_a_chain_of_ctes_that_are_each_used_twice_is_planned_once(parser: syntax
     steps = [f"s{at + 1} AS (FROM s{at} WHERE v >= (SELECT min(v) FROM s{at}))" for at in range(50)]
     query = parser.parse(f"WITH s0 AS (FROM t), {', '.join(steps)} SELECT w FROM s50")
     assert plan(query)["t"].columns == {"v", "w"}
+
+
+def test_a_chain_of_ctes_that_is_too_deep_for_the_planner_still_runs(broker: Any, events: str) -> None:
+    steps = ", ".join(f"s{at + 1} AS (FROM s{at})" for at in range(400))
+    query = f"WITH s0 AS (FROM events), {steps} SELECT count(n) FROM s400"
+    assert rows(query, broker) == rows("SELECT count(n) FROM events", broker)

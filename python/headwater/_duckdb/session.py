@@ -223,7 +223,12 @@ class Session:
             return current_state(records, self._options) if view.is_state else records
 
         query = self._views.parse(text)
-        needs = plan(query) if query else {}
+        try:
+            needs = plan(query) if query else {}
+        except RecursionError:
+            # With hundreds of CTEs, the statement reads whole topics, like any other that we do not understand.
+            query = None
+            needs = {}
         self._views.create(text, params, topics, self._scans, needs)
         executor = Executor(
             self._views, text, params, open_view, stop.watch, expects_merges=expects_merges, needs_zone=self._needs_zone
