@@ -223,6 +223,7 @@ def test_the_command(directory: Lake) -> None:
         "files": 1,
         "has_history": False,
     }
+    assert b"not yet exported" in command(*erase, "--dry-run").stderr
     done = command(*erase)
     assert done.stdout.strip() == b"erased 1 row in 1 file"
     assert b"can bring such rows back" in done.stderr

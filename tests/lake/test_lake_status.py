@@ -119,6 +119,14 @@ def test_lost_records_and_deleted_topics_are_never_complete(directory: Lake) -> 
     assert (found.rows, found.lag, found.complete_until) == (2, None, None)
 
 
+def test_the_command_names_the_tables_of_one_topic_by_their_locations(directory: Lake, tmp_path: Path) -> None:
+    directory.send(2)
+    for name in ("north", "south"):
+        headwater.export(directory.topic, directory.target, tmp_path / "both" / name)
+    lines = command("lake", "status", str(tmp_path / "both"), "-b", directory.target).stdout.decode().splitlines()
+    assert [Path(line.split()[0]).name for line in lines[1:]] == ["north", "south"]
+
+
 def test_the_command(directory: Lake) -> None:
     directory.send(2)
     directory.export()

@@ -27,9 +27,8 @@ def _erase(*, location: str, filter: str, json: bool, **options: Any) -> int:
     verb = "would erase" if options["dry_run"] else "erased"
     summary = f"{verb} {counted(done.rows, 'row')} in {counted(done.files, 'file')}"
     print(dumps(asdict(done), indent=2) if json else summary)
-    if not options["dry_run"]:
-        for note in _notes(done):
-            print(f"note: {note}", file=sys.stderr)
+    for note in _notes(done):
+        print(f"note: {note}", file=sys.stderr)
     return 0
 
 
@@ -77,8 +76,9 @@ def _as_text(tables: list[TableStatus]) -> str:
 
     rows = [["TOPIC", "ROWS", "BAD ROWS", "LAG", "LAST COMMIT", "COMPLETE UNTIL"]]
     errors = []
+    has_repeats = len({each.topic for each in tables}) < len(tables)
     for each in tables:
-        name = each.topic or each.location
+        name = each.topic if each.topic and not has_repeats else each.location
         rows.append([name, *map(cell, [each.rows, each.bad_rows, each.lag, each.last_commit, each.complete_until])])
         if each.error:
             since = f" since {cell(each.error_time)}" if each.error_time else ""
