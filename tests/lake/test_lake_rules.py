@@ -80,6 +80,18 @@ def test_a_hash_does_not_depend_on_the_inferred_type(directory: Lake) -> None:
         directory.export()
 
 
+@pytest.mark.parametrize("is_list", [False, True])
+def test_hashing_text_that_looks_like_a_time(directory: Lake, is_list: bool) -> None:
+    time = "2026-07-01T12:00:00+02:00"
+    directory.send([{"at": ["soon"] if is_list else "soon"}])
+    directory.export(hash="at", keep="__headers")
+    directory.send([{"at": [time] if is_list else time}])
+    with pytest.raises(CorruptRecordError, match=r"`at`, which is read as a time; .* `string` in `value_schema`"):
+        directory.export(hash="at", keep="__headers")
+    directory.export(hash="at", keep="__headers", value_schema=f"at {'array<string>' if is_list else 'string'}, ...")
+    assert directory.column("at") == [[each] if is_list else each for each in map(hashed, ["soon", time])]
+
+
 def test_keys_headers_and_folders(directory: Lake) -> None:
     directory.send([{"email": EMAIL}])
     send_text(directory, f'{{"n": 1, "email": "{EMAIL}"}}', key=EMAIL)

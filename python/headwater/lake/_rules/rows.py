@@ -87,12 +87,19 @@ def _problems(batch: pa.RecordBatch, state: State) -> Iterator[tuple[pa.Array, s
         path, values, rows = field
         if path in hashed:
             has_no_hash = pc.and_(values.is_valid(), spelled(values, is_list=hashed[path]).is_null())
-            kinds = f"{'a list of ' if hashed[path] else ''}text, integers, booleans, dates or bytes"
-            yield rows.filter(has_no_hash), f"cannot hash `{path}`, which must have {kinds}"
+            yield rows.filter(has_no_hash), _no_hash(path, values.type, is_list=hashed[path])
         elif path in addresses:
             yield rows.filter(values.is_valid()), _private_key(".".join(addresses[path][:-1]))
         elif not rules.applies_to(path):
             yield _rows_with_key(field, key_pattern), _private_key(path)
+
+
+def _no_hash(path: str, type: pa.DataType, *, is_list: bool) -> str:
+    if pa.types.is_timestamp(type.value_type if pa.types.is_list(type) else type):
+        # The same instant has many spellings, and the parsed value no longer shows which one the record had.
+        return f"cannot hash `{path}`, which is read as a time; declare JSON text as `string` in `value_schema`"
+    kinds = f"{'a list of ' if is_list else ''}text, integers, booleans, dates or bytes"
+    return f"cannot hash `{path}`, which must have {kinds}"
 
 
 def _private_key(path: str) -> str:
