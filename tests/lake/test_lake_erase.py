@@ -501,9 +501,24 @@ def test_naming_what_a_hash_hides(directory: Lake, monkeypatch: pytest.MonkeyPat
     check_counts(directory, inside | spellings | {"__key = ann": 1, "ids.1 = 2": 1, "by.7 = a": 1})
 
 
+def test_a_list_inside_a_list_needs_its_position(directory: Lake) -> None:
+    directory.send([{"ids": [[7]], "to": [[ANN]], "mixed": [[7]]}, {"ids": [[8]], "to": [[BOB]], "mixed": 8}])
+    directory.export()
+    unsearched = ["ids = 7", "ids != 7", f"to.email != {EMAIL}", "to.email = null", "mixed != 7"]
+    counts = {"ids.0 = 7": 1, "ids.0 != 7": 1, f"to.0.{OF_ANN}": 1, "ids != null": 2}
+    check_counts(directory, dict.fromkeys(unsearched, "a list inside a list") | counts)
+
+
+def test_a_wrong_spelling_inside_a_variant_matches_no_row(directory: Lake) -> None:
+    directory.send([{"to": [ANN]}, {"to": []}, {"to": 8}])
+    directory.export()
+    refused = {"to.emial != x": "would erase all rows", "to.emial != x and to.emial != null": "an empty list"}
+    check_counts(directory, refused | {f"to.{OF_ANN}": 1, "to.0.email != x and to.0.email != null": 1})
+
+
 def test_naming_unusual_columns(directory: Lake) -> None:
     directory.send([{"a.b": 1, "by": {"7": "a"}, "Email": EMAIL}, BOB | {"items": [1, {"id": 2}]}])
     directory.export()
-    paths = {"a.b = 1": 1, '"a.b" = 1': 1, "by.7 = a": 1, "by.8 != a": "no column", "items.id = 2": 1}
+    paths = {"a.b = 1": "needs quotes", '"a.b" = 1': 1, "by.7 = a": 1, "by.8 != a": "no column", "items.id = 2": 1}
     headers = {"__headers.value = v": 2, "__headers.value != v": 0, "__headers.value ~ v": "has bytes"}
     check_counts(directory, paths | headers | {f"$.{OF_ANN}": 1, f"$.email != {EMAIL}": 1})

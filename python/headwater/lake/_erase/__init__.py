@@ -1,1 +1,1 @@
-"""`erase.py` deletes the rows that `matching.py` finds. `raw_search.py` searches the bytes of bad records for it."""
+"""`erase.py` deletes the rows that `matching.py` finds, in columns (`conditions.py`) and bytes (`raw_search.py`)."""
