@@ -5,14 +5,14 @@
                             first offsets            position
 
 The topic fills no other gap, because rows that have expired or were erased must not return. To *pin* a read is to fix
-its files and offsets, so that later commits and records do not change its result. The steps of a read:
+its files, offsets and columns as a `Snapshot`. A `TableSource` does that on first use, and `pinning.py` asks in turn:
 
-1. `lakes.py` finds the table of the topic, and `table_source.py` opens it as a `Source`.
-2. On first use, `pinning.py` fixes the rows as a `Snapshot`. It lists the files (`stored_files.py`), resolves the
-   bounds of the scan (`request.py`) to a `Selection`, and checks the head and the tail as an export would.
-3. `checks.py` reports the selected records that neither the table nor the topic supplies.
-4. The source reads the head, the files and the tail (`tail.py`). SQL can instead pass the files to DuckDB
-   (`local_files.py`).
+1. What is stored? `StoredFiles` has the files, and the state exactly as the table has stored it.
+2. What is still in the topic? `request.py` resolves the bounds to a `Selection`, which gives the head and the tail.
+3. Which columns do both get? Those of the table, widened for the head and the tail: `Snapshot.widened`.
+4. What do both lack? `checks.py` reports it.
+
+The source then reads the head, the files and the tail. SQL can instead pass the files to DuckDB (`local_files.py`).
 
 An export may run meanwhile. A read follows rows into a merged file (`stored_files.py`), and from the topic into the
 table (`tail.py`). Any other change of its rows is a `FileChangedError`, after which pinning and SQL start again.

@@ -59,9 +59,9 @@ def check_copy(request: Request, snapshot: Snapshot) -> None:
     losses = _lost_at_start([*_possible_deletions(request, snapshot), *request.deletions], snapshot)
     losses += [Loss("deleted", message) for _, message in selected_gaps(snapshot.stored, snapshot.selection)]
     accept(losses, request.plans.options.on_data_loss)
-    if snapshot.result_state.reading.rules:
+    if snapshot.widened.reading.rules:
         raise MisuseError(f"the table `{name}` drops or hashes fields, so it has no original records")
-    if Flaw.REPEATED_OFFSETS in snapshot.result_state.coverage.flaws:
+    if Flaw.REPEATED_OFFSETS in snapshot.widened.coverage.flaws:
         raise MisuseError(
             f"the topic of `{name}` was recreated or truncated, so its offsets do not order the records",
             hint="select and sort its rows with SQL, and send them with `send_arrow`",
@@ -71,7 +71,7 @@ def check_copy(request: Request, snapshot: Snapshot) -> None:
 def check_history(snapshot: Snapshot, on_data_loss: str) -> None:
     """Checks that the table has the complete, ordered history that `current_state` needs."""
     location = snapshot.stored.handle.location
-    state = snapshot.result_state
+    state = snapshot.widened
     if Flaw.REPEATED_OFFSETS in state.coverage.flaws:
         raise MisuseError(
             f"the topic of `{location}` was recreated or truncated, so the offsets in the table do not tell "
@@ -79,10 +79,11 @@ def check_history(snapshot: Snapshot, on_data_loss: str) -> None:
             hint="leave out `lake` to get the current state of the records that the topic has now",
             arguments={"lake": None},
         )
-    if Flaw.DELETED_ROWS in state.coverage.flaws:
+    has_skipped = Flaw.SKIPPED_RECORDS in state.coverage.flaws and not snapshot.stored.has_only_begun_late
+    if snapshot.stored.has_deleted_rows:
         problem = f"rows of the table `{location}` have expired or were deleted, so keys may be missing or outdated"
         accept([Loss("deleted", problem)], on_data_loss)
-    elif Flaw.SKIPPED_RECORDS in state.coverage.flaws or snapshot.lacks_beginning:
+    elif has_skipped or snapshot.lacks_beginning:
         warn_of_loss(f"the table `{location}` lacks records of its topic, so keys may be missing or outdated")
     markers = [name for name in MARKERS if name in state.fields.names]
     if markers and state.reading.formats.envelope is Envelope.CONNECT:
@@ -104,9 +105,9 @@ def selected_gaps(stored: StoredFiles, selection: Selection) -> Iterator[tuple[C
         yield Cause.MISSING_FILES, f"files of {table} are missing"
     elif Flaw.DELETED_ROWS in flaws and overlap(deleted_times, selection.microseconds):
         yield Cause.DELETED_ROWS, f"rows of {table} have expired or were deleted, and this scan lacks them"
-    if Flaw.SKIPPED_RECORDS in flaws:
+    if Flaw.SKIPPED_RECORDS in flaws and not stored.has_only_begun_late:
         # Formats 3 and 4 do not tell skipped records from those before the export's start time.
-        may_be_before_start = stored.exact_first_offsets is None and state.reading.rows.times[0] is not None
+        may_be_before_start = state.coverage.first_offsets is None and state.reading.rows.times[0] is not None
         cause = Cause.EXPORT_OPTIONS if may_be_before_start else Cause.SKIPPED_RECORDS
         yield cause, f"{table} does not have all records of its topic, and this scan lacks them too"
     if state.reading.rows.filter:
@@ -132,20 +133,19 @@ def _exceeds_export(stored: StoredFiles, selection: Selection) -> bool:
     state = stored.state
     start_ms, end_ms = state.reading.rows.times
     # If every offset has a row, the start time has left out no late record. The head supplies the earlier ones.
-    firsts = state.coverage.first_offsets
+    firsts = stored.first_offsets
     row_count = sum(file.rows for file in stored.files)
     has_every_offset = firsts is not None and row_count == sum(state.offsets.values()) - sum(firsts.values())
-    if start_ms is not None and not has_every_offset and overlap(microseconds(None, start_ms), selection.microseconds):
-        return True
-    if end_ms is not None and overlap(microseconds(end_ms, None), selection.microseconds):
-        return True
+    selects_earlier = start_ms is not None and overlap(microseconds(None, start_ms), selection.microseconds)
+    selects_later = end_ms is not None and overlap(microseconds(end_ms, None), selection.microseconds)
     # A scan that names its partitions can only name those of the table.
-    return state.reading.rows.partitions is not None and selection.partitions is None
+    selects_other_partitions = state.reading.rows.partitions is not None and selection.partitions is None
+    return bool((selects_earlier and not has_every_offset) or selects_later or selects_other_partitions)
 
 
 def _late_starts(snapshot: Snapshot) -> dict[int, int]:
-    """Returns the first offset of each selected partition in which the table is known to begin after offset 0."""
-    firsts = snapshot.stored.exact_first_offsets or {}
+    """Returns the first offset of each selected partition that begins late. An estimate cannot prove a loss."""
+    firsts = snapshot.stored.state.coverage.first_offsets or {}
     return {partition: first for partition, first in firsts.items() if snapshot.selection.offsets(partition)}
 
 
@@ -158,17 +158,18 @@ def _lost_at_start(deletions: list[Loss], snapshot: Snapshot) -> list[Loss]:
     by_time = {loss.partition: loss for loss in deletions if not loss.deleted and loss.partition in firsts}
     exported_since_ms, _ = state.reading.rows.times
     start = snapshot.selection.microseconds.start
-    if not by_time or (exported_since_ms is not None and exported_since_ms * 1000 <= start):
+    is_exported_since_start = exported_since_ms is not None and exported_since_ms * 1000 <= start
+    if not by_time or is_exported_since_start:
         return lost
-    oldest = snapshot.stored.lowest_values(state.record.timestamp, dict.fromkeys(by_time, start))
-    if oldest is None:
+    if (oldest := snapshot.stored.lowest_values(state.record.timestamp, dict.fromkeys(by_time, start))) is None:
         return lost
     return lost + [loss for at, loss in by_time.items() if at not in oldest or oldest[at] > start]
 
 
 def _possible_deletions(request: Request, snapshot: Snapshot) -> list[Loss]:
     """Returns the deletions that may lie after a start time. The topic only knows the times of expired records."""
-    if snapshot.selection.times_ms[0] is None or snapshot.selection.start != EARLIEST:
+    starts_only_by_time = snapshot.selection.times_ms[0] is not None and snapshot.selection.start == EARLIEST
+    if not starts_only_by_time:
         return []
     topic = snapshot.stored.state.topic
     return [
@@ -182,11 +183,12 @@ def _warn_of_changed_values(snapshot: Snapshot) -> None:
     state = snapshot.stored.state
     name = snapshot.stored.table.name
     inferences = [records.plan.inference for records in (snapshot.head, snapshot.tail) if records]
-    if Flaw.BAD_ROWS in state.coverage.flaws or any(inference and inference.misfits for inference in inferences):
+    has_new_misfits = any(inference and inference.misfits for inference in inferences)
+    if Flaw.BAD_ROWS in state.coverage.flaws or has_new_misfits:
         warn_about_bad_rows(
             f"values that cannot be decoded or do not fit the columns of `{name}` are null; `__value_error` has the "
             f"reason{'' if state.reading.rules else ', and `__value_raw` the record'}",
-            snapshot.result_state.schema.inference,
+            snapshot.widened.schema.inference,
         )
     if Flaw.AMBIGUOUS_STRINGS in state.coverage.flaws and "variant" in state.columns.types().values():
         warn(

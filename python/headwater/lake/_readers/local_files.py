@@ -67,18 +67,15 @@ def has_other_values(columns: TableColumns, stored: State, target: State) -> boo
 def local_files(snapshot: Snapshot, columns: TableColumns) -> list[LocalFile] | None:
     """Returns None if these columns need a conversion, or a file is not local or has changed since it was listed."""
     # The files have a `variant` as text in which a string has no quotes.
-    if has_other_values(columns, snapshot.stored.state, snapshot.result_state) or "variant" in columns.types().values():
+    if has_other_values(columns, snapshot.stored.state, snapshot.widened) or "variant" in columns.types().values():
         return None
     table = snapshot.stored.table
     # DuckDB would convert these by other rules, such as with the time zone of its session.
     if any(map(table.schema.has_other_type, [*columns.names, *snapshot.selection.columns])):
         return None
     found = []
-    for file in snapshot.selected_files():
-        if not file.rows:
-            continue
-        path = table.storage.local_path(file)
-        if path is None:
+    for file in [each for each in snapshot.selected_files() if each.rows]:
+        if (path := table.storage.local_path(file)) is None:
             return None
         local = LocalFile(path, file.size, file.rows, table.constants(file, snapshot.stored.state).values)
         if local.current_size() != file.size:

@@ -1,4 +1,4 @@
-"""Fixes the rows of a scan with `lake=`: the files of the table, and the head and the tail from its topic."""
+"""Pins a scan with `lake=`: what is stored, what is still in the topic, and which columns both get."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from headwater.errors import CorruptRecordError, MisuseError
 from headwater.lake._errors import FileChangedError
 from headwater.lake._readers.checks import Check
 from headwater.lake._readers.request import Request, resolve
-from headwater.lake._readers.selection import EARLIEST
+from headwater.lake._readers.selection import EARLIEST, Selection, non_empty
 from headwater.lake._readers.snapshot import Records, Snapshot, needed_fields
 from headwater.lake._readers.stored_files import StoredFiles, TableHandle
 from headwater.lake._records.bad_records import first_misfit, may_have_misfits
@@ -57,13 +57,14 @@ def _pin_once(plans: Plans, partitions: Sequence[int] | None, check: Check) -> S
     stored = stored.without_missing(selection.among(stored.files, stored.state))
     stored = stored.with_estimated_first_offsets(request.topic_starts)
     with stored.rechecking_losses():
-        head, tail, result_state = _pin_topic(request, stored)
+        head, tail, widened = _plan_head_and_tail(request, stored)
         if _has_lost_records(request.plans, tail):
             stored.check_not_advanced()
         for records in (head, tail):
-            if records and any(first < end for first, end in records.ranges.values()):
-                _check_records(request.plans, stored.table, records, result_state)
+            if records and non_empty(records.ranges):
+                _check_records(request.plans, stored.table, records, widened)
     has_start = selection.start != EARLIEST or selection.times_ms[0] is not None
+    both_begin_late = any(request.topic_starts.get(at) for at in stored.first_offsets or ())
     snapshot = Snapshot(
         # An empty table gets the names of its record columns from the topic.
         selection=replace(selection, record=record_columns_of(tail)),
@@ -71,59 +72,58 @@ def _pin_once(plans: Plans, partitions: Sequence[int] | None, check: Check) -> S
         head=Records(head.narrow(head.ranges), head.columns) if head else None,
         stored=stored,
         tail=Records(tail.narrow(tail.ranges), tail.columns),
-        result_state=result_state,
-        fields_text=_selectable_fields(result_state, tail).to_text(),
-        lacks_beginning=not has_start and any(map(request.topic_starts.get, result_state.coverage.first_offsets or ())),
+        widened=widened,
+        fields_text=_selectable_fields(widened, tail).to_text(),
+        lacks_beginning=both_begin_late and not has_start,
     )
     check(request, snapshot)
     return snapshot
 
 
-def _pin_topic(request: Request, stored: StoredFiles) -> tuple[ExportPlan | None, ExportPlan, State]:
-    """Returns the head, the tail, and the state that the table would have after an export of both."""
+def _plan_head_and_tail(request: Request, stored: StoredFiles) -> tuple[ExportPlan | None, ExportPlan, State]:
+    """Also returns the widened state. A `Feed` widens the columns, so a row has the same types once it is exported."""
 
     def warn_unless_advanced(message: str) -> None:
         stored.check_not_advanced()
         warn_of_loss(message)
 
     table = stored.table
-    feed = Feed(request.plans, warn_of_loss=warn_unless_advanced)
-    resumed, ends = feed.resume(stored.state, table.gap, request.selection.offsets, checks_compaction=True)
-    # Raises an error if the table lacks a column that the bounds need.
-    needed_fields(resumed.columns, request.selection.columns)
-    before_tail = _before_tail(request, resumed, ends)
-    tail, after_tail = feed.read_next(table, before_tail, ends)
-    ranges = _head_ranges(request, before_tail, ends)
-    if not any(ranges.values()):
-        return None, tail, after_tail
-
-    # Read the head as if it were the table's next records. `resume` recognizes the formats if no record has yet.
-    position = Position({at: offsets.start for at, offsets in ranges.items()}, after_tail.position.topic_id)
-    before_head = replace(after_tail, position=position)
-    head, state = feed.read_next(table, *feed.resume(before_head, None, ranges.__getitem__, checks_compaction=False))
-    has_changed_columns = replace(state, position=after_tail.position, coverage=after_tail.coverage) != after_tail
-    if has_changed_columns:
-        tail, state = feed.read_next(table, replace(state, position=before_tail.position), ends)
-    return head, tail, state
-
-
-def _before_tail(request: Request, state: State, ends: dict[int, int]) -> State:
-    """Returns a state whose next records are the selected ones after the table."""
     selection = request.selection
+    feed = Feed(request.plans, warn_of_loss=warn_unless_advanced)
+    state, ends = feed.resume(stored.state, table.gap, selection.offsets, checks_compaction=True)
+    # Raises an error if the table lacks a column that the bounds need.
+    needed_fields(state.columns, selection.columns)
+    state = _within_times(state, selection)
+    tail_starts = {at: min(max(offset, selection.offsets(at).start), ends[at]) for at, offset in state.offsets.items()}
+    tail_start = replace(state.position, offsets=tail_starts)
+    tail, for_tail = feed.read_next(table, replace(state, position=tail_start), ends)
+
+    # After a rollback, the first offsets may belong to other records.
+    table_starts = {} if Flaw.REPEATED_OFFSETS in state.coverage.flaws else stored.first_offsets or {}
+    ranges = _head_ranges(request, table_starts, ends)
+    if not any(ranges.values()):
+        return None, tail, for_tail
+    head_start = Position({at: offsets.start for at, offsets in ranges.items()}, tail_start.topic_id)
+    # This recognizes the formats if neither the table nor the tail has a record.
+    at_head = feed.resume(replace(for_tail, position=head_start), None, ranges.__getitem__, checks_compaction=False)
+    head, for_both = feed.read_next(table, *at_head)
+    head_changes_columns = (for_both.reading, for_both.schema) != (for_tail.reading, for_tail.schema)
+    if head_changes_columns:
+        tail, for_both = feed.read_next(table, replace(for_both, position=tail_start), ends)
+    return head, tail, for_both
+
+
+def _within_times(state: State, selection: Selection) -> State:
+    """Reads only the selected times. The records after the end time of the table are not a part of it."""
     start_ms, _ = selection.times_ms
-    # The records after the end time of the table are not a part of it.
     _, end_ms = intersect(state.reading.rows.times, selection.times_ms)
     if start_ms is not None and end_ms is not None:
         start_ms = min(start_ms, end_ms)
-    state = replace(state, reading=state.reading.with_times((start_ms, end_ms)))
-    offsets = {at: min(max(offset, selection.offsets(at).start), ends[at]) for at, offset in state.offsets.items()}
-    return replace(state, position=replace(state.position, offsets=offsets))
+    return replace(state, reading=state.reading.with_times((start_ms, end_ms)))
 
 
-def _head_ranges(request: Request, state: State, ends: dict[int, int]) -> dict[int, range]:
+def _head_ranges(request: Request, table_starts: dict[int, int], ends: dict[int, int]) -> dict[int, range]:
     """Returns the selected offsets before the table that the topic holds. An empty range is at its partition's end."""
-    # After a rollback, the first offsets may belong to other records.
-    table_starts = {} if Flaw.REPEATED_OFFSETS in state.coverage.flaws else state.coverage.first_offsets or {}
     ranges = {
         at: overlap(range(start, table_starts.get(at, 0)), request.selection.offsets(at))
         for at, start in request.topic_starts.items()
@@ -133,9 +133,9 @@ def _head_ranges(request: Request, state: State, ends: dict[int, int]) -> dict[i
 
 def _has_lost_records(plans: Plans, records: ExportPlan) -> bool:
     """Returns whether the topic has deleted pinned records. Inference may have skipped them, and lack their fields."""
-    firsts = {at: first for at, (first, end) in records.ranges.items() if first < end}
-    topic_starts = start_offsets_of(plans.plan(Reading())) if firsts else {}
-    return any(topic_starts.get(at, first) > first for at, first in firsts.items())
+    ranges = non_empty(records.ranges)
+    topic_starts = start_offsets_of(plans.plan(Reading())) if ranges else {}
+    return any(topic_starts.get(at, first) > first for at, (first, _) in ranges.items())
 
 
 def _check_records(plans: Plans, table: Table, records: ExportPlan, state: State) -> None:
@@ -143,10 +143,10 @@ def _check_records(plans: Plans, table: Table, records: ExportPlan, state: State
     if problem := first_misfit(records, state):
         raise CorruptRecordError(problem, hint=_BAD_ROWS_HINT, arguments={"bad_rows": "column"})
     may_be_bad = may_have_misfits(records, state) or (records.inference and records.inference.bad_records)
+    decoder_raises = {*ERROR_COLUMNS}.isdisjoint(records.columns)
     if state.reading.rules:
         _check_rules(plans, table, records, state)
-    elif may_be_bad and not {*ERROR_COLUMNS} & {*records.columns}:
-        # Without these columns, the decoder raises an error at a bad record.
+    elif may_be_bad and decoder_raises:
         with fetching(records):
             for _ in records.batches():
                 pass

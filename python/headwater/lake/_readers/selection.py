@@ -32,9 +32,7 @@ class Bound(NamedTuple):
     def at(self, partition: int) -> int:
         return self.by_partition.get(partition, self.default)
 
-    def limited(self, offset: int | None, choose: Callable[[int, int], int]) -> Bound:
-        if offset is None:
-            return self
+    def limited(self, offset: int, choose: Callable[[int, int], int]) -> Bound:
         return Bound(choose(self.default, offset), {at: choose(own, offset) for at, own in self.by_partition.items()})
 
 
@@ -77,13 +75,9 @@ class Selection:
         if where.partitions is not None:
             partitions = [at for at in where.partitions if partitions is None or at in partitions]
         first, end = where.offsets
-        return replace(
-            self,
-            partitions=partitions,
-            start=self.start.limited(first, max),
-            end=self.end.limited(end, min),
-            times_ms=intersect(self.times_ms, where.times),
-        )
+        start = self.start if first is None else self.start.limited(first, max)
+        stop = self.end if end is None else self.end.limited(end, min)
+        return Selection(self.record, partitions, start, stop, intersect(self.times_ms, where.times))
 
     def with_offsets(self, ranges: Ranges) -> Selection:
         """Returns the same times in exactly these partitions and offsets."""
@@ -115,6 +109,10 @@ class Selection:
             return bound.default
         indexes = pc.index_in(rows[self.record.partition], pa.array(list(bound.by_partition), pa.int32()))
         return pa.array(list(bound.by_partition.values())).take(indexes).fill_null(bound.default)
+
+
+def non_empty(ranges: Ranges) -> Ranges:
+    return {at: (first, end) for at, (first, end) in ranges.items() if first < end}
 
 
 def microseconds(first_ms: int | None, end_ms: int | None) -> range:

@@ -16,7 +16,7 @@ from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS
 from headwater._sources.pushdown import Where, intersect
 from headwater._sources.source import TopicSource
 from headwater.errors import MisuseError
-from headwater.lake._readers.selection import Selection
+from headwater.lake._readers.selection import Selection, non_empty
 from headwater.lake._readers.stored_files import StoredFiles, lowered
 from headwater.lake._records.engine_text import without_values
 from headwater.lake._rules.masking import masked
@@ -32,16 +32,12 @@ class Records(NamedTuple):
     # The columns before any `narrow`, so that a later call can select one that an earlier call left out.
     columns: list[str]
 
-    @property
-    def source(self) -> TopicSource:
-        return TopicSource(self.plan)
-
     def narrow(self, columns: Sequence[str], where: Where) -> Records:
         decoded = [name for name in columns if name in self.columns]
-        return self._replace(plan=self.source.narrow(decoded or None, where).plan)
+        return self._replace(plan=TopicSource(self.plan).narrow(decoded or None, where).plan)
 
     def by_partition(self) -> list[Records]:
-        return [self.narrow([], Where((at,))) for at, (first, end) in self.plan.ranges.items() if first < end]
+        return [self.narrow([], Where((at,))) for at in non_empty(self.plan.ranges)]
 
 
 class Snapshot(NamedTuple):
@@ -51,9 +47,8 @@ class Snapshot(NamedTuple):
     head: Records | None
     stored: StoredFiles
     tail: Records
-    # The state that the table would have after an export of the head and the tail. All rows get its types, while
-    # `stored.state` describes the files.
-    result_state: State
+    # `stored.state` with the columns that all rows get, and with the losses found between the table and its topic.
+    widened: State
     # The `TableColumns` that a scan can select, as text for pickling.
     fields_text: str
     # Whether the scan has no start, and both the table and the topic lack the first records.
@@ -64,14 +59,14 @@ class Snapshot(NamedTuple):
         return [self.selection.record.partition, self.selection.record.offset]
 
     def selected_files(self) -> list[DataFile]:
-        return self.selection.among(self.stored.files, self.result_state)
+        return self.selection.among(self.stored.files, self.widened)
 
     def with_files(self, files: Sequence[DataFile]) -> Snapshot:
         return self._replace(stored=self.stored._replace(files=files))
 
     def read_files(self, names: Sequence[str]) -> Iterator[pa.RecordBatch]:
         """Yields the selected rows of the files, with at least those of these columns that a table can have."""
-        state = self.result_state
+        state = self.widened
         stored_names = [name for name in names if name in state.fields.names]
         # A batch without columns would lose its number of rows.
         fields = needed_fields(state.fields, [*stored_names, *self.selection.columns] or state.fields.names[:1])
@@ -86,7 +81,7 @@ class Snapshot(NamedTuple):
 
     def masked(self, rows: TableRows, needed: TableColumns) -> TableRows:
         """Applies the table's rules to records of the topic. Only hashing a `needed` column requires the secret."""
-        rules = self.result_state.reading.rules
+        rules = self.widened.reading.rules
         names = [name for name in rows.columns.names if name in needed.names] if rules else []
         if not names:
             return rows
@@ -105,23 +100,23 @@ class Snapshot(NamedTuple):
         _, end_ms = self.selection.times_ms
         if end_ms is not None:
             # The first record at or after the end time can also be in the head or in the files.
-            table_starts = self.stored.state.coverage.first_offsets or {}
+            table_starts = self.stored.first_offsets or {}
             head_ends = self.head.plan.end_offsets if self.head else Offsets()
             ends |= {at: offset for at, offset in head_ends.items() if at in ends and offset < table_starts.get(at, 0)}
             later = self._replace(selection=replace(self.selection, times_ms=(end_ms, None)))
             for rows in later.read_files(self.position_columns):
                 ends = lowered(ends, *rows.select(self.position_columns).columns)
-        return Offsets(ends, self.result_state.position.topic_id, tail.last_records)
+        return Offsets(ends, self.widened.position.topic_id, tail.last_records)
 
     def narrow(self, columns: Sequence[str], where: Where) -> Snapshot:
         """Returns at least these columns and rows."""
         record = self.selection.record
-        if any(covers(record.key, rule) for rule in self.result_state.reading.rules.paths):
+        if any(covers(record.key, rule) for rule in self.widened.reading.rules.paths):
             # A rule changes the keys, so the topic cannot be searched for those of the table.
             where = where._replace(keys=None)
         # The positions tell where to continue if records move from the topic to the table.
         tail = self.tail.narrow([*dict.fromkeys([*columns, *self.position_columns])], where)
-        if where.newest is not None and record.timestamp in self.result_state.fields.names:
+        if where.newest is not None and record.timestamp in self.widened.fields.names:
             # If the tail has that many rows, it now starts at the oldest of them, and no older row is needed.
             where = where._replace(times=intersect(where.times, (tail.plan.times[0], None)))
         head = self.head.narrow(columns, where) if self.head else None

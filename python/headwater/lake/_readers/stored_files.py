@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 from posixpath import dirname
@@ -44,23 +44,24 @@ class TableHandle:
 
     @cached_property
     def table(self) -> Table:
-        table, _ = open_existing(self.location, self.catalog, self.storage_options)
-        return table
+        return open_existing(self.location, self.catalog, self.storage_options)[0]
 
     def __reduce__(self) -> tuple[Any, ...]:
         return TableHandle, (self.location, self.catalog, self.storage_options)
 
 
 class StoredFiles(NamedTuple):
-    """Files in the order of their positions, with the state and the `Table.order_id` of their version."""
+    """Files in the order of their positions, with the state and the `Table.order_id` stored in their version."""
 
     handle: TableHandle
-    # The state of that version, plus what the scan has found out: missing files and estimated first offsets.
     state: State
     order_id: str | None
     files: Sequence[DataFile]
     # The files that the version lists but someone has deleted. They are not among `files`.
     missing: Sequence[DataFile] = ()
+    # An earlier format stores no first offsets, and has `Flaw.SKIPPED_RECORDS` even if the table has only begun late.
+    estimated_first_offsets: dict[int, int] | None = None
+    has_only_begun_late: bool = False
 
     @staticmethod
     def load(handle: TableHandle) -> StoredFiles:
@@ -75,10 +76,14 @@ class StoredFiles(NamedTuple):
         return self.handle.table
 
     @property
-    def exact_first_offsets(self) -> dict[int, int] | None:
-        """The first offsets that the table has stored. Those of `state` may be estimated from its rows."""
-        assert self.table.state is not None
-        return self.table.state.coverage.first_offsets
+    def first_offsets(self) -> dict[int, int] | None:
+        """Where the rows begin in the partitions in which that is not 0; None if it is unknown."""
+        stored = self.state.coverage.first_offsets
+        return self.estimated_first_offsets if stored is None else stored
+
+    @property
+    def has_deleted_rows(self) -> bool:
+        return bool(self.missing) or Flaw.DELETED_ROWS in self.state.coverage.flaws
 
     def newest(self) -> StoredFiles:
         """Loads the table again."""
@@ -108,12 +113,12 @@ class StoredFiles(NamedTuple):
         if lowest is None:
             return self
         firsts = {at: min(offset, lowest.get(at, offset)) for at, offset in state.offsets.items()}
-        coverage = state.coverage.beginning_at(firsts)
         begins_late = any(firsts[at] for at in topic_starts)
-        if begins_late and not any(topic_starts.values()):
-            # The topic has deleted nothing, so the export has skipped nothing.
-            coverage = coverage.without_flaw(Flaw.SKIPPED_RECORDS)
-        return self._replace(state=replace(state, coverage=coverage))
+        topic_has_all_records = not any(topic_starts.values())
+        return self._replace(
+            estimated_first_offsets={at: first for at, first in firsts.items() if first},
+            has_only_begun_late=begins_late and topic_has_all_records,
+        )
 
     def without_missing(self, needed: Sequence[DataFile]) -> StoredFiles:
         """Moves the `needed` files that were deleted to `missing`. A file that was just merged is not missing."""
@@ -122,9 +127,7 @@ class StoredFiles(NamedTuple):
             return self
         newest = self.newest()
         missing = set(newest.table.storage.missing([file for file in newest.files if file.path in absent]))
-        state = self.state.with_deleted_rows_in(file.folder for file in missing)
-        present = [file for file in self.files if file not in missing]
-        return self._replace(state=state, files=present, missing=[*missing])
+        return self._replace(files=[file for file in self.files if file not in missing], missing=[*missing])
 
     def read(self, fields: TableColumns, target: State) -> Iterator[pa.RecordBatch]:
         """Yields all rows, converted to some `fields` of the `target` state.
@@ -146,7 +149,8 @@ class StoredFiles(NamedTuple):
                 table = newest.table
                 # A file that is still listed has either been deleted by the user, or has just got its final name.
                 is_deleted = file in newest.files and table.storage.missing([file])
-                if is_deleted or self.order_id is None or table.order_id != self.order_id:
+                has_same_positions = self.order_id is not None and table.order_id == self.order_id
+                if is_deleted or not has_same_positions:
                     message = f"`{file.path}` was deleted or replaced after the scan began"
                     raise FileChangedError(message, hint="scan again") from None
                 parts = deque(_in_files(newest.files, [_Part(file, unread), *parts]))
@@ -158,18 +162,17 @@ class StoredFiles(NamedTuple):
         """
         state = self.state
         partition = state.record.partition
-        if Flaw.DELETED_ROWS in state.coverage.flaws or not {partition, column} <= {*state.columns.names}:
+        if self.has_deleted_rows or not {partition, column} <= {*state.columns.names}:
             return None
         lowest: dict[int, int] = {}
         batches = self.read(select_columns(state.fields, (partition, column)), state)
-        try:
+        with suppress(FileChangedError):
             for rows in batches if limits else ():
                 lowest = lowered(lowest, rows[partition], rows[column])
                 if all(at in lowest and lowest[at] <= limit for at, limit in limits.items()):
                     break
-        except FileChangedError:
-            return None
-        return lowest
+            return lowest
+        return None
 
 
 def moved_error() -> FileChangedError:

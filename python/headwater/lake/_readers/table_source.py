@@ -18,7 +18,7 @@ from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._sources.names import ACTION, IS_TOMBSTONE, OPTIONAL_COLUMNS, TOMBSTONE
 from headwater._sources.projection import ProjectedSource, Projection, selected
 from headwater._sources.pushdown import ALL, Where
-from headwater._sources.source import BATCH_ROWS_MAX
+from headwater._sources.source import BATCH_ROWS_MAX, TopicSource
 from headwater.errors import MisuseError
 from headwater.lake._readers.checks import Check, check_history, check_scan
 from headwater.lake._readers.local_files import LocalFiles, local_files
@@ -110,7 +110,7 @@ class TableSource(ProjectedSource):
         return [_pinned_source(self._options, piece, self.projection) for piece in self._snapshot.pieces(bytes_max)]
 
     def batches(self, expected_rows: int | None = None) -> Iterator[pa.RecordBatch]:
-        state = self._snapshot.result_state
+        state = self._snapshot.widened
         size = self._options.batch_size or BATCH_ROWS_MAX
         # A batch without columns would lose its number of rows.
         needed = needed_fields(self._fields, self._sources(self.projection) or state.fields.names[:1])
@@ -126,12 +126,12 @@ class TableSource(ProjectedSource):
         if selects_nested_fields or not (found := local_files(snapshot, needed)):
             return None
         tail = _pinned_source(self._options, snapshot.with_files([]), self.projection)
-        return LocalFiles(found, snapshot.selection, tail, snapshot.result_state.topic, self._derives_tombstones)
+        return LocalFiles(found, snapshot.selection, tail, snapshot.widened.topic, self._derives_tombstones)
 
     def count(self) -> int:
         snapshot = self._snapshot
         with snapshot.stored.rechecking_losses():
-            in_head = snapshot.head.source.count() if snapshot.head else 0
+            in_head = TopicSource(snapshot.head.plan).count() if snapshot.head else 0
         if snapshot.selection.columns:
             in_files = sum(map(len, snapshot.read_files([])))
         else:
@@ -145,7 +145,7 @@ class TableSource(ProjectedSource):
     def _read(self, needed: TableColumns) -> Iterator[TableRows]:
         snapshot = self._snapshot
         with snapshot.stored.rechecking_losses():
-            for rows in snapshot.head.source.batches() if snapshot.head else ():
+            for rows in TopicSource(snapshot.head.plan).batches() if snapshot.head else ():
                 yield snapshot.masked(rows, needed)
         yield from map(TableRows, snapshot.read_files(needed.names))
         yield from TailReader(snapshot, self.plan, needed)
@@ -159,7 +159,7 @@ class TableSource(ProjectedSource):
 
     def _default_columns(self, chosen: Sequence[str] | None) -> list[str]:
         """Returns the `columns` of the export if it has any, and otherwise the columns of a scan of the topic."""
-        state = self._snapshot.result_state
+        state = self._snapshot.widened
         available = self._fields.names
         names = [name for name in available if name in (*state.fields.names, *ERROR_COLUMNS)]
         on_request = (ACTION, *(state.reading.original_columns if state.reading.has_fields else ()))
@@ -173,7 +173,8 @@ class TableSource(ProjectedSource):
         order = [*state.record, *OPTIONAL_COLUMNS, *ERROR_COLUMNS]
         names.sort(key=lambda name: order.index(name) if name in order else -1)
         inferred = self.plan.value_schema if chosen is None and ACTION in available else None
-        return [*names, TOMBSTONE] if inferred and inferred.has_tombstones and TOMBSTONE not in names else names
+        tail_has_tombstones = inferred and inferred.has_tombstones
+        return [*names, TOMBSTONE] if tail_has_tombstones and TOMBSTONE not in names else names
 
     def _sources(self, projection: Projection) -> list[str]:
         """Returns the columns that the selected ones are computed from."""
@@ -181,7 +182,7 @@ class TableSource(ProjectedSource):
         return [*dict.fromkeys(name if name in names else ACTION for name in projection.sources)]
 
     def _projected(self, rows: pa.RecordBatch) -> pa.RecordBatch:
-        at = rows.schema.get_field_index(self._snapshot.result_state.record.headers)
+        at = rows.schema.get_field_index(self._snapshot.widened.record.headers)
         if at >= 0 and rows[at].null_count:
             # These rows were exported before the first header.
             rows = rows.set_column(at, rows.field(at), rows[at].fill_null(pa.scalar([], rows[at].type)))

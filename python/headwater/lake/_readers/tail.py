@@ -23,6 +23,7 @@ from headwater._runtime.checkpoints import warn_of_loss
 from headwater.errors import DataLossError
 from headwater.lake._readers.checks import Cause, selected_gaps
 from headwater.lake._readers.local_files import has_other_values
+from headwater.lake._readers.selection import non_empty
 from headwater.lake._readers.snapshot import Snapshot
 from headwater.lake._readers.stored_files import StoredFiles, moved_error
 from headwater.lake._state.coverage import Flaw
@@ -38,7 +39,7 @@ class TailReader:
         self._needed = needed
         # Without these columns, the reader cannot tell which records it has returned.
         self._has_positions = {*snapshot.position_columns} <= {*plan.columns}
-        self._unread = {at: (first, end) for at, (first, end) in plan.ranges.items() if first < end}
+        self._unread = non_empty(plan.ranges)
 
     def __iter__(self) -> Iterator[TableRows]:
         while self._unread:
@@ -89,8 +90,8 @@ class TailReader:
         """
         snapshot = self._snapshot
         newest = snapshot.stored.newest()
-        ends = {at: min(end, newest.state.offsets.get(at, 0)) for at, (_, end) in self._unread.items()}
-        ranges = {at: (first, ends[at]) for at, (first, _) in self._unread.items() if first < ends[at]}
+        exported_to = newest.state.offsets
+        ranges = non_empty({at: (first, min(end, exported_to.get(at, 0))) for at, (first, end) in self._unread.items()})
         if not ranges:
             return None
         # The files that the scan has pinned end before its tail.
@@ -104,7 +105,7 @@ class TailReader:
     def _has_same_rows(self, newest: StoredFiles, bound_columns: Sequence[str]) -> bool:
         """Returns whether the rows that an export has added equal those that the scan would have read."""
         snapshot = self._snapshot
-        expected = snapshot.result_state
+        expected = snapshot.widened
         state = newest.state
         known_gaps = dict(selected_gaps(snapshot.stored, snapshot.selection))
         new_gaps = dict(selected_gaps(newest, snapshot.selection)).keys() - known_gaps
@@ -128,8 +129,8 @@ class TailReader:
         return has_all_records and has_same_values
 
     def _advance(self, offsets: Mapping[int, int]) -> None:
-        firsts = {at: max(first, offsets.get(at, 0)) for at, (first, _) in self._unread.items()}
-        self._unread = {at: (firsts[at], end) for at, (_, end) in self._unread.items() if firsts[at] < end}
+        unread = {at: (max(first, offsets.get(at, 0)), end) for at, (first, end) in self._unread.items()}
+        self._unread = non_empty(unread)
 
 
 def _batches(plan: Plan) -> Iterator[tuple[TableRows | None, Sequence[Loss]]]:
