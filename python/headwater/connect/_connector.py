@@ -34,6 +34,12 @@ class BadRecordError(PipelineError):
     """A sink cannot store a record. It goes to the dead-letter topic, or else stops the pipeline."""
 
 
+class BadRecordsError(BadRecordError):
+    """A sink has stored nothing of a batch, and has found these bad records in it."""
+
+    bad: list[tuple[Record, BadRecordError]]
+
+
 class RewindError(Exception):
     """A sink has stored a position with these offsets instead of the given one, and must read from there."""
 

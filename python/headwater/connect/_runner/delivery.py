@@ -22,6 +22,7 @@ from headwater.connect._connector import (
     POSITION_FORMAT,
     START_AGAIN,
     BadRecordError,
+    BadRecordsError,
     PipelineError,
     RewindError,
     Sink,
@@ -199,6 +200,13 @@ class _Delivery:
             if records or self._sink_stores_position:
                 # The sink gets a copy, because it may change its list.
                 self._sink.write(items[:], position)
+        except BadRecordsError as found:
+            for record, reason in found.bad:
+                self._reject(record, reason)
+            bad = {(record.partition, record.offset) for record, _ in found.bad}
+            kept = [at for at, record in enumerate(records) if (record.partition, record.offset) not in bad]
+            self._write([records[at] for at in kept], [items[at] for at in kept], offsets)
+            return
         except BadRecordError as error:
             if not records:
                 raise

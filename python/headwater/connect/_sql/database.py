@@ -16,7 +16,7 @@ import sqlite3
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from decimal import Decimal
 from itertools import chain, groupby
@@ -28,7 +28,7 @@ from headwater._headwater import next_columns, sha256_prefixes, sqlite_fingerpri
 from headwater._process.extras import require
 from headwater._runtime.redaction import rewritten
 from headwater._runtime.waits import sleep, wait_while, waiting
-from headwater.connect._connector import BATCH_BYTES_MAX, Connector
+from headwater.connect._connector import BATCH_BYTES_MAX, Connector, PipelineError
 from headwater.connect._json import document, dumps, loads, objects
 from headwater.connect._sql import fingerprint
 from headwater.connect._sql.batch import Column, Rows
@@ -63,6 +63,11 @@ _SQLITE_TYPES = {
     "jsonb": _SQLITE_DOCUMENT,
     "numeric": "numeric",
 }
+# The words of a definition that make SQLite judge rows or compare keys in its own way. `as` computes a column.
+_SQLITE_RULE = re.compile(r"\b(check|trigger|strict|collate|as)\b", re.IGNORECASE)
+_QUOTED = re.compile(r"""'[^']*'|"[^"]*"|`[^`]*`|\[[^]]*]|--[^\n]*|/\*.*?\*/""", re.DOTALL)
+_NOT_UTF8 = re.compile("Could not decode to UTF-8 column '(.*?)' with text")
+_SURROGATE = re.compile(r"[\udc80-\udcff]")
 _CONNECTION = {"connect_timeout": 10, "keepalives_idle": 30, "keepalives_interval": 10, "application_name": "headwater"}
 # The text of values must not depend on the settings of the server.
 _SESSION = (
@@ -184,6 +189,8 @@ class Database(ABC):
     or_abort = ""
     # Whether the names of columns are the same if they differ only in the case of ASCII letters.
     ignores_case = False
+    # Whether one upsert can change a row several times.
+    repeats_keys = False
     columns_max: int
     # A table with the columns `key` and `value`, for a JSON object as its parameter.
     pairs: str
@@ -198,6 +205,10 @@ class Database(ABC):
     @abstractmethod
     def begin(self) -> None:
         """Begins a transaction that writes."""
+
+    def in_transaction(self) -> bool:
+        """Returns whether a transaction is still open after an error. A table of SQLite can ask for a rollback."""
+        return True
 
     @abstractmethod
     def columns(self, table: str) -> dict[str, str]:
@@ -221,6 +232,18 @@ class Database(ABC):
 
         The third item says whether all these columns have computed defaults, such as a serial id or a random UUID.
         """
+
+    @abstractmethod
+    def has_rules(self, table: str) -> bool:
+        """Returns whether the table may judge its rows or react to them, as with a `CHECK` or a trigger."""
+
+    @abstractmethod
+    def required_columns(self, table: str) -> dict[str, bool]:
+        """Returns the `NOT NULL` columns, and whether each has a default."""
+
+    @abstractmethod
+    def convert(self, table: str, types: Mapping[str, str], rows: Rows) -> None:
+        """Converts values as an insert does, with the same errors, and stores nothing."""
 
     def foreign_keys(self, table: str, *, with_incoming: bool) -> list[tuple[str, str]]:
         """Returns the name and the child table of each foreign key that writing `table` would check."""
@@ -299,6 +322,7 @@ class Database(ABC):
 class Sqlite(Database):
     or_abort = "or abort"
     ignores_case = True
+    repeats_keys = True
     pairs = f"json_each({MARK})"
 
     def __init__(self, path: Path, create: bool) -> None:
@@ -332,6 +356,9 @@ class Sqlite(Database):
     def begin(self) -> None:
         self.execute("begin immediate")
 
+    def in_transaction(self) -> bool:
+        return bool(self.connection.in_transaction)
+
     def columns(self, table: str) -> dict[str, str]:
         return dict(self.execute(f"select name, type from pragma_table_xinfo({MARK})", table))
 
@@ -355,11 +382,23 @@ class Sqlite(Database):
         found = self.execute(sql, table, table, table, table)
         return [(name, json.loads(columns), bool(has_generator)) for name, columns, has_generator in found]
 
+    def has_rules(self, table: str) -> bool:
+        sql = f"select sql from sqlite_master where tbl_name = {MARK} collate nocase and sql is not null"
+        return any(_SQLITE_RULE.search(_QUOTED.sub(" ", text)) for (text,) in self.execute(sql, table).fetchall())
+
+    def required_columns(self, table: str) -> dict[str, bool]:
+        sql = f'select name, dflt_value is not null from pragma_table_info({MARK}) where "notnull"'
+        return {name: bool(has_default) for name, has_default in self.execute(sql, table)}
+
+    def convert(self, table: str, types: Mapping[str, str], rows: Rows) -> None:
+        # Only the driver rejects values, when it binds them.
+        self.for_rows(f"delete from {quote_table(table)} where 0 and exists (", types, rows, ")")
+
     def select(
         self, table: str, order: Sequence[str], rest: str, *parameters: Any, has_audit: bool = False
     ) -> Selected:
         flags = [name for name, kind in self.columns(table).items() if kind.lower() in ("bool", "boolean")]
-        with closing(self.execute(f"select * from {quote_table(table)} {rest}", *parameters)) as cursor:
+        with self._reading(table, order, f"select * from {quote_table(table)} {rest}", parameters) as cursor:
             names = [column[0] for column in cursor.description]
             for columns in _in_columns(cursor):
                 yield _selected_in_sqlite(dict(zip(names, columns, strict=True)), order, flags, has_audit)
@@ -369,10 +408,38 @@ class Sqlite(Database):
     ) -> Generator[tuple[bytes, bool], None, None]:
         sql = f"select {quote(*order)}, *, {test} from {quote_table(table)} {rest}"
         count = len(order)
-        with closing(self.execute(sql, *parameters)) as cursor:
+        with self._reading(table, order, sql, parameters) as cursor:
             for *columns, passes in _in_columns(cursor):
                 found = sqlite_fingerprints(columns[0], columns[1:count], columns[count:])
                 yield from zip(found, map(bool, passes), strict=True)
+
+    @contextmanager
+    def _reading(self, table: str, order: Sequence[str], sql: str, parameters: Sequence[Any]) -> Iterator[Any]:
+        """Yields a cursor. If it meets text that is not UTF-8, the error names that row by its columns in `order`."""
+        try:
+            with closing(self.execute(sql, *parameters)) as cursor:
+                yield cursor
+        except sqlite3.OperationalError as error:
+            if not (found := _NOT_UTF8.match(str(error))):
+                raise
+            row = self._row_with_invalid_text(sql, parameters)
+            values = " and ".join(f"`{name}` is {row[name]!r}" for name in dict.fromkeys(order) if name in row)
+            place = f"the row where {values}" if values else "a row that has changed since"
+            raise PipelineError(
+                f"the column `{found[1]}` of `{table}` is not valid UTF-8 in {place}",
+                hint="correct the text, or store it as bytes with `cast(... as blob)`",
+            ) from None
+
+    def _row_with_invalid_text(self, sql: str, parameters: Sequence[Any]) -> Row:
+        self.connection.text_factory = lambda data: data.decode(errors="surrogateescape")
+        try:
+            with closing(self.execute(sql, *parameters)) as cursor:
+                for row in cursor:
+                    if any(isinstance(value, str) and _SURROGATE.search(value) for value in row):
+                        return {column[0]: value for column, value in zip(cursor.description, row, strict=True)}
+        finally:
+            self.connection.text_factory = str
+        return {}
 
     def for_rows(self, before: str, types: Mapping[str, str], rows: Rows, after: str) -> int:
         # With `+`, a value is converted to the type of the column that it is compared with.
@@ -549,6 +616,21 @@ class Postgres(Database):
     def generated_columns(self, table: str) -> list[str]:
         sql = f"select attname from pg_attribute where attrelid = to_regclass({MARK}) and attgenerated <> ''"
         return [name for (name,) in self.execute(sql, quote_table(table))]
+
+    def has_rules(self, table: str) -> bool:
+        sql = f"""select relkind <> 'r' or relchecks > 0 or relhasrules or relrowsecurity
+            or exists (select from pg_trigger where tgrelid = c.oid and not tgisinternal)
+            or exists (select from pg_index where indrelid = c.oid and indexprs is not null)
+            from pg_class c where oid = to_regclass({MARK})"""
+        return bool(self.value(sql, quote_table(table)) or self.generated_columns(table))
+
+    def required_columns(self, table: str) -> dict[str, bool]:
+        sql = f"""select attname, atthasdef or attidentity <> '' from pg_attribute
+            where attrelid = to_regclass({MARK}) and attnum > 0 and attnotnull"""
+        return dict(self.execute(sql, quote_table(table)).fetchall())
+
+    def convert(self, table: str, types: Mapping[str, str], rows: Rows) -> None:
+        self.for_rows("select count(converted.*) from (", types, rows, ") as converted")
 
     def create(self, table: str, columns: str) -> None:
         if not self.columns(table):

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, suppress
+from copy import deepcopy
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal, NoReturn
 
@@ -20,6 +21,7 @@ from headwater.connect._connector import (
     BATCH_RECORDS_MAX,
     START_AGAIN,
     BadRecordError,
+    BadRecordsError,
     Context,
     Parsed,
     PipelineError,
@@ -41,7 +43,7 @@ from headwater.connect._sql.database import (
 from headwater.connect._sql.key_order import DELETED_KEYS_MAX, KeyOrder, after_truncations, place_of
 from headwater.connect._sql.record_keys import RecordKeys, field_of
 from headwater.connect._sql.state import State, StateStore, beside
-from headwater.connect._sql.table import Table, latest, with_nulls
+from headwater.connect._sql.table import Table, with_nulls
 from headwater.errors import ConfigError
 
 _KEYS = "headwater_keys"
@@ -313,23 +315,81 @@ class SqlSink(DatabaseConnector, RowSink):
         truncates = rows.with_op("t") if self.mode == "upsert" else []
         if truncates and partition_count > 1:
             self._truncate_and_rewind(rows[truncates[-1]], truncations, position)
-        changes = rows[truncates[-1] + 1 :] if truncates else rows
-        self._check_key_fields(changes)
+        self._check_key_fields(rows[truncates[-1] + 1 :] if truncates else rows)
         try:
             with self._store.transaction() as state:
-                if self._key:
-                    changes = latest(self._order.in_order(changes, self._key, state, order), self._key)
-                bad_rows = self._change_table(changes, state, partition_count, clears=bool(truncates))
+                bad_rows = self._apply(rows, state, order)
                 state.position = position
                 state.lineages = self._decoder.lineages
                 state.truncations = list(map(list, truncations))
                 self._record_keys.store(state)
         except Exception as error:
-            if not (isinstance(error, BadRecordError | RecursionError) or self._database.rejects_data(error)):
+            if not self._is_caused_by_rows(error):
                 raise
-            self._database.execute("rollback")
+            self._roll_back()
+            if self.dead_letters and len(rows) > 1 and (bad := self._bad_records(rows, order)):
+                found = BadRecordsError(bad[0][1].message)
+                found.bad = bad
+                raise found from None
             raise self._rejection(error, rows) from None
         self._context.count_bad_rows(bad_rows)
+
+    def _apply(self, rows: Rows, state: State, order: Order) -> int:
+        """Writes changes and truncations in the open transaction, and returns the number of bad rows."""
+        bad_rows = 0
+        start = 0
+        for end in [*(rows.with_op("t") if self.mode == "upsert" else ()), len(rows)]:
+            changes = rows if end - start == len(rows) else rows[start:end]
+            if self._key:
+                changes = self._order.in_order(changes, self._key, state, order)
+            bad_rows += self._change_table(changes, state, order.partition_count, clears=start > 0)
+            start = end + 1
+        return bad_rows
+
+    def _is_caused_by_rows(self, error: Exception) -> bool:
+        return isinstance(error, BadRecordError | RecursionError) or self._database.rejects_data(error)
+
+    def _roll_back(self) -> None:
+        if self._database.in_transaction():
+            self._database.execute("rollback")
+
+    def _bad_records(self, rows: Rows, order: Order) -> list[tuple[Record, BadRecordError]]:
+        """Finds the bad records of a rejected batch by writing its parts in a transaction that is rolled back.
+
+        The runner's own search would commit several times for each of them. It is still needed where this one ends
+        early: at a conflict that stops the pipeline, and at a row that ends the transaction.
+        """
+        database = self._database
+        state = self._store.begin()
+        bad = []
+        start = 0
+        size = len(rows) // 2
+        while start < len(rows):
+            part = rows[start : start + size]
+            changed = deepcopy(state)
+            database.execute("savepoint part")
+            try:
+                self._apply(part, changed, order)
+            except Exception as error:
+                if not self._is_caused_by_rows(error):
+                    raise
+                if not database.in_transaction():
+                    break
+                database.execute("rollback to part")
+                if len(part) == 1:
+                    rejection = self._rejection(error, part)
+                    if not isinstance(rejection, BadRecordError):
+                        break
+                    bad.append((part.records[0], rejection))
+                    start += 1
+                size = max(len(part) // 4, 1)
+            else:
+                state = changed
+                start += size
+                size *= 2
+            database.execute("release part")
+        self._roll_back()
+        return bad
 
     def _truncations(self, offsets: Mapping[str, int]) -> list[Truncation]:
         """Returns those that were applied, unless the position has moved back because the topic has lost records."""
@@ -426,7 +486,7 @@ class SqlSink(DatabaseConnector, RowSink):
     def _rejection(self, error: Exception, rows: Rows) -> PipelineError:
         """Returns the error for rows that the database has rejected. A `BadRecordError` makes the runner split them."""
         reason = str(error).partition("\n")[0]
-        # A batch skips the earlier versions of its rows, so its parts may have no conflict.
+        # A batch can skip the earlier versions of its rows, so its parts may have no conflict.
         if len(rows) != 1 or not self._database.is_conflict(error):
             return error if isinstance(error, BadRecordError) else BadRecordError(reason)
         hint = unique_hint(self._database)

@@ -103,14 +103,19 @@ class StateStore:
             )
         return state
 
-    @contextmanager
-    def transaction(self) -> Iterator[State]:
-        """Commits what the block does to the state and to the database."""
+    def begin(self) -> State:
+        """Begins a transaction, and returns a copy of the state."""
         self._database.begin()
         # This locks out other runners before the table is touched.
         self._replace(self._text)
         state = self.state
         state.table = self._table
+        return state
+
+    @contextmanager
+    def transaction(self) -> Iterator[State]:
+        """Commits what the block does to the state and to the database."""
+        state = self.begin()
         yield state
         text = dumps(vars(state))
         self._replace(text)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from decimal import Decimal
 from functools import reduce
-from itertools import compress, count, groupby
+from itertools import groupby
 from operator import not_
 
 from headwater._headwater import sql_type_of_text, wider_sql_type
@@ -16,6 +16,7 @@ from headwater.connect._json import document
 from headwater.connect._rows import Row
 from headwater.connect._sql.batch import Column, Rows, where
 from headwater.connect._sql.database import MARK, Database, Postgres, quote, quote_table
+from headwater.connect._sql.repeated_keys import keys_of, last_indexes, merged, runs
 from headwater.connect._sql.state import State
 
 _NAME_BYTES_MAX = 63
@@ -45,37 +46,6 @@ _CHANGED_TEXT = {
     "boolean": (re.compile(r"^(?!true$|false$)", re.I), "stores text such as `n` as true or false"),
     "bytea": (re.compile(r"^(?!\\x)."), "stores the characters of text, and does not decode base64"),
 }
-
-
-def latest(changes: Rows, key: Sequence[str]) -> Rows:
-    """Returns the last change of each key, in their order. Values that it leaves out come from earlier changes."""
-    texts = [changes.texts(name) for name in key]
-    keys: Sequence[object] = texts[0] if len(texts) == 1 else list(zip(*texts, strict=True))
-    if len(set(keys)) == len(keys):
-        return changes
-    indexes = sorted(dict(zip(keys, count())).values())
-    found = changes.take(indexes)
-    if partial := set(compress(keys, changes.unchanged)):
-        merged: dict[object, Row] = {}
-        for at in where(map(partial.__contains__, keys)):
-            merged[keys[at]] = _after(merged.get(keys[at]), changes[at])
-        for position, at in enumerate(indexes):
-            if keys[at] in merged:
-                found[position] = merged[keys[at]]
-    return found
-
-
-def _after(earlier: Row | None, row: Row) -> Row:
-    """Returns one change for two changes of a key."""
-    if not earlier or not row.unchanged or row.op == "d":
-        return row
-    if earlier.op == "d":
-        # After a deletion, the stored values belong to another row, so write this one as a new row.
-        return replace(row, op="c")
-    fields = row.fields | {name: earlier.fields.get(name) for name in row.unchanged}
-    unchanged = tuple(name for name in row.unchanged if name in earlier.unchanged)
-    types = {**row.types, **{name: earlier.types.get(name, "") for name in row.unchanged}}
-    return replace(row, fields=fields, types=types, op=earlier.op, unchanged=unchanged)
 
 
 def _type_of(value: object, declared: str | None) -> str:
@@ -140,6 +110,7 @@ class Table:
         self, database: Database, name: str, key: list[str], state: State, warn: Callable[[str], None]
     ) -> None:
         self._database = database
+        self._unquoted = name
         self._name = quote_table(name)
         self._key = key
         self._warn = warn
@@ -241,8 +212,12 @@ class Table:
     def _add_columns(self, added: list[str]) -> None:
         database = self._database
         # The database would only notice this after thousands of slow `alter table` statements.
-        if len(self._existing) + len(added) > database.columns_max:
-            raise BadRecordError(f"too many columns: a table can have {database.columns_max:,}")
+        if (needed := len(self._existing) + len(added)) > database.columns_max:
+            raise BadRecordError(
+                f"too many columns: a table can have {database.columns_max:,}, and the fields need {needed:,}",
+                hint="use a job to drop fields, or to nest them in an object, which needs only one column."
+                " `dead_letters` only helps if few records have these fields",
+            )
         if self._existing:
             for column in added:
                 database.execute(f"alter table {self._name} add column {column}")
@@ -402,11 +377,68 @@ class Table:
             self._warn(f"SQLite rounds the numbers in `{name}` to about 15 digits; a `text` column would keep them all")
 
     def apply(self, changes: Rows) -> None:
-        """Writes the changes, of which each key has at most one."""
+        """Writes the changes. Skips the earlier ones of a key if the table cannot tell the difference."""
+        if not (self._key and self.types and changes):
+            self._write(changes)
+            return
+        keys = keys_of(changes, self._key)
+        if self._needs_each(changes):
+            for run in runs(changes, None if self._database.repeats_keys else keys):
+                self._write(run)
+            return
+        if len(set(keys)) < len(keys):
+            last = last_indexes(keys)
+            if any(self._may_fail_to_convert(changes.column(name)) for name in self.types):
+                skipped = changes.take(sorted(set(range(len(keys))).difference(last)))
+                if replaced := self.written(skipped):
+                    self._database.convert(self._unquoted, self.types, replaced)
+            # An earlier deletion still resets the columns that the pipeline does not write.
+            self._delete(changes)
+            changes = merged(changes, keys, last)
+        self._write(changes)
 
-        def run(before: str, names: Iterable[str], rows: Rows, after: str) -> int:
-            types = {name: self.types[name] for name in names}
-            return self._database.for_rows(before, types, rows, after) if rows else 0
+    def _may_fail_to_convert(self, column: Column) -> bool:
+        if isinstance(self._database, Postgres) or not column.classes <= _POSSIBLE_TYPES.keys():
+            return True
+        try:
+            "".join(column.of_class(str)).encode()
+        except UnicodeError:
+            return True
+        return self._database.has_too_large(column)
+
+    def _needs_each(self, changes: Rows) -> bool:
+        """Returns whether the table may reject one of the changes for more than its types, or react to it."""
+        database = self._database
+        if database.has_rules(self._unquoted):
+            return True
+        # An `integer primary key` is the only column that checks its type in an ordinary table of SQLite.
+        if not isinstance(database, Postgres) and len(self._key) == 1:
+            (key,) = self._key
+            if self.types.get(key, "").lower() == "integer" and changes.column(key).classes != {int}:
+                return True
+        names = {database.fold(name): name for name in self.types}
+        for column, has_default in database.required_columns(self._unquoted).items():
+            name = names.get(database.fold(column))
+            if name is None and not has_default:
+                return True
+            if name is not None and name not in self._key:
+                values = changes.column(name).values
+                nulls = where(value is None for value in values) if None in values else ()
+                if any(changes.ops[at] != "d" and name not in changes.unchanged[at] for at in nulls):
+                    return True
+        return False
+
+    def _run(self, before: str, names: Iterable[str], rows: Rows, after: str) -> int:
+        types = {name: self.types[name] for name in names}
+        return self._database.for_rows(before, types, rows, after) if rows else 0
+
+    def _delete(self, changes: Rows) -> int:
+        """Applies only the deletions."""
+        rows = changes.take(changes.with_op("d"))
+        return self._run(f"delete from {self._name} where ({quote(*self._key)}) in (", self._key, rows, ")")
+
+    def _write(self, changes: Rows) -> None:
+        """Applies the deletions, then the updates that leave out values, and then the other changes."""
 
         def update(row: Row) -> bool:
             """Applies an update that leaves out values. Returns False if the table lacks the row."""
@@ -418,11 +450,7 @@ class Table:
             matches = " and ".join(f"stored.{quote(name)} = event.{quote(name)}" for name in self._key)
             names = [name for name in self.types if name not in row.unchanged]
             before = f"update {self._database.or_abort} {self._name} as stored set {assignments} from ("
-            return run(before, names, Rows.of([row]), f") as event where {matches}") > 0
-
-        def delete() -> int:
-            rows = changes.take(changes.with_op("d"))
-            return run(f"delete from {self._name} where ({quote(*self._key)}) in (", self._key, rows, ")")
+            return self._run(before, names, Rows.of([row]), f") as event where {matches}") > 0
 
         rest = self.written(changes)
         conflict = ""
@@ -431,7 +459,7 @@ class Table:
                 raise BadRecordError("the record has no field with a value")
             return
         if self._key:
-            delete()
+            self._delete(changes)
             if updated := {at for at in where(rest.unchanged) if update(rest[at])}:
                 rest = rest.take(at for at in range(len(rest)) if at not in updated)
             assignments = self._assignments("excluded")
@@ -439,8 +467,8 @@ class Table:
             conflict = f"on conflict ({quote(*self._key)}) do {action}"
         or_abort = self._database.or_abort if self._key else ""
         insert = f"insert {or_abort} into {self._name}"
-        run(f"{insert} ({quote(*self.types)}) {self._database.overriding}", self.types, rest, conflict)
-        if self._key and rest and delete():
+        self._run(f"{insert} ({quote(*self.types)}) {self._database.overriding}", self.types, rest, conflict)
+        if self._key and rest and self._delete(changes):
             # The runner then splits the batch, which applies the two records in their order.
             raise BadRecordError("a row and a deletion spell the same key differently, like `1.0` and `1`")
         if any(rest.unchanged):
