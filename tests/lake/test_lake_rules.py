@@ -9,6 +9,8 @@ import uuid
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unicodedata import normalize
+from urllib.parse import quote
 
 import headwater
 import pytest
@@ -405,6 +407,7 @@ def test_a_private_name_inside_another_field(directory: Lake, bad: dict[str, Any
     [
         ({"user": {"e_mail": EMAIL}}, "also have `user.e_mail`"),
         ({"contact": [f"write to {EMAIL}"]}, "also have email addresses in `contact`"),
+        ({"link": f"?to={quote(EMAIL)}"}, "also have email addresses in `link`"),
         ({"to": EMAIL}, "cannot reach inside"),
         ({"to": [EMAIL]}, "cannot reach inside"),
     ],
@@ -418,13 +421,15 @@ def test_a_field_that_moves_stops_the_table(directory: Lake, later: dict[str, An
     assert EMAIL.encode() not in stored_bytes(directory.to)
 
 
-@pytest.mark.parametrize("name", ["_ssn", "__ssn", "ssn #", "user$ssn"])
-def test_a_name_with_punctuation_is_found_in_other_places(directory: Lake, name: str) -> None:
+@pytest.mark.parametrize("name", ["_ssn", "__ssn", "ssn #", "user$ssn", "téléphone", "Straße", "a😀"])
+def test_an_unusual_name_is_found_in_other_places(directory: Lake, name: str) -> None:
     directory.send([{name: "a"}])
     directory.export(drop=name)
-    directory.send([{"text": json.dumps({name: "b"})}])
-    assert directory.export(dead_letters=f"{directory.topic}-dead").dead_letters == 1
-    directory.send([{"user": {name: "c"}}])
+    text = json.dumps({name: "b"})
+    other_form = normalize("NFD", name.upper())
+    directory.send([{"text": each} for each in (text, json.dumps(text), quote(text), str({other_form: "b"}))])
+    assert directory.export(dead_letters=f"{directory.topic}-dead").dead_letters == 4
+    directory.send([{"user": {other_form: "c"}}])
     with pytest.raises(MisuseError, match="whose name is that of a dropped or hashed field"):
         directory.export()
 

@@ -5,8 +5,8 @@ yet exported, passes four steps:
 
     checks.py    could a column or an option reveal a removed field?    an error
     rows.py      can the rules be applied to each record?               a bad record
-    copies.py    does a remaining field contain a removed one?          an error
+    guesses.py   does a removed field seem to appear again?             an error or a bad record
     masking.py   drops and hashes
 
-`schema.py` applies the rules to the stored columns. The last three steps need pyarrow, so import them only for rules.
+Only `guesses.py` has heuristics. `schema.py` applies the rules to the stored columns. All steps need pyarrow.
 """

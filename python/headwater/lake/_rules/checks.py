@@ -5,14 +5,13 @@ A column that may be a copy of such a field needs a rule of its own, which can b
 
 from __future__ import annotations
 
-import re
-
 from headwater._headwater import FieldFilter
+from headwater._process.extras import require
 from headwater._sources.names import ACTION, DECODED, KEY_ERRORS, VALUE_ERRORS
 from headwater.errors import MisuseError
 from headwater.lake._messages import listed
-from headwater.lake._rules.names import ARGUMENTS, CHOICE, RAW_COLUMNS, rule_error, similar_names
-from headwater.lake._state.rules import Rules, field_names, field_paths, filtered_field
+from headwater.lake._rules.names import ARGUMENTS, CHOICE, RAW_COLUMNS, rule_error
+from headwater.lake._state.rules import Rules, field_paths, filtered_field
 from headwater.lake._state.state import State
 from headwater.lake._tables.stored_rows import count_bad_rows
 from headwater.lake._tables.table import Table
@@ -22,6 +21,9 @@ def check_columns(table: Table, after: State) -> None:
     """Raises a `MisuseError` unless the rules apply to all that a table would store in the state `after`."""
     if not after.reading.rules:
         return
+    require("pyarrow", "lake")
+    from headwater.lake._rules.guesses import check_no_similar_names
+
     _check_applicable(after)
     if table.state and not table.state.is_provisional:
         _check_no_stored_field_is_hashed(table.state, after.reading.rules)
@@ -29,7 +31,7 @@ def check_columns(table: Table, after: State) -> None:
     _check_no_raw_columns(after)
     _check_filter(after)
     _check_key_and_headers(after)
-    _check_similar_names(after)
+    check_no_similar_names(after)
 
 
 def _check_applicable(state: State) -> None:
@@ -77,12 +79,13 @@ def _check_no_stored_field_is_hashed(stored: State, rules: Rules) -> None:
 
 def _check_filter(state: State) -> None:
     """A table stores the text of its filter, so that must not have a value of a dropped or hashed field."""
+    from headwater.lake._rules.guesses import is_similar_name
+
     rules = state.reading.rules
-    similar = re.compile(similar_names(rules))
     for names, _, operand, _ in FieldFilter(state.reading.rows.filter).conditions if state.reading.rows.filter else ():
         path = ".".join(filtered_field(names))
         # A filter names the fields of a change event with their envelope, so `after.email` is the column `email`.
-        is_similar = any(map(similar.fullmatch, names)) and not rules.keeps(path)
+        is_similar = any(is_similar_name(name, rules) for name in names) and not rules.keeps(path)
         is_private = not path or is_similar or rules.removes(path) or rules.removes_part_of(path)
         if is_private and operand not in ("null", "true", "false"):
             raise rule_error(
@@ -101,12 +104,3 @@ def _check_key_and_headers(state: State) -> None:
     for name, hint in hints.items():
         if name in unnamed and not rules.applies_to(name):
             raise rule_error(f"`{name}` may repeat a dropped or hashed field", hint)
-
-
-def _check_similar_names(state: State) -> None:
-    rules = state.reading.rules
-    similar = re.compile(similar_names(rules))
-    for parts, _ in field_names(state.fields):
-        path = ".".join(parts)
-        if similar.fullmatch(parts[-1]) and not rules.applies_to(path):
-            raise rule_error(f"the records also have `{path}`, whose name is that of a dropped or hashed field")

@@ -89,14 +89,18 @@ def _compact(text: bytes) -> bytes:
 
 def folded(text: bytes) -> bytes:
     """Returns a text in lower case and without escapes."""
-    if b"\\" in text:
-        text = _JSON_ESCAPE.sub(_unescaped, text)
     if b"%" in text:
         text = unquote_to_bytes(text)
+    if b"\\" in text:
+        text = _JSON_ESCAPE.sub(_unescaped, text)
     if text.isascii():
         return text.lower()
     decoded = unicodedata.normalize("NFKC", text.decode(errors="surrogateescape"))
     return decoded.casefold().encode(errors="surrogateescape")
+
+
+def folded_text(text: str) -> str:
+    return folded(text.encode()).decode(errors="replace")
 
 
 def _unescaped(escape: re.Match[bytes]) -> bytes:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 
 from headwater._headwater import TableColumns
-from headwater._sources.names import DECODED, KEY_ERRORS, OPTIONAL_COLUMNS, VALUE_ERRORS
+from headwater._sources.names import DECODED, KEY_ERRORS, VALUE_ERRORS
 from headwater.errors import MisuseError
+from headwater.lake._rules.contained import folded_text
 from headwater.lake._state.rules import Rules, field_names
 
 # The columns with a whole key or value, or with a reason that quotes a part of it.
@@ -30,7 +31,7 @@ ADDRESS = re.compile(rf"[^{_NO_NAME}]+@(?:{_DOMAIN}|{_DOMAIN_LIKE_SCALE})")
 
 def address_fields(columns: TableColumns) -> dict[str, tuple[str, ...]]:
     """Returns the fields whose name has an email address, with the parts of their paths."""
-    return {".".join(names): names for names, _ in field_names(columns) if ADDRESS.search(names[-1])}
+    return {".".join(names): names for names, _ in field_names(columns) if ADDRESS.search(folded_text(names[-1]))}
 
 
 def new_addresses(rules: Rules, found: TableColumns, stored: TableColumns) -> dict[str, tuple[str, ...]]:
@@ -38,14 +39,6 @@ def new_addresses(rules: Rules, found: TableColumns, stored: TableColumns) -> di
     known = address_fields(stored)
     new = {path: names for path, names in address_fields(found).items() if path not in known}
     return {path: names for path, names in new.items() if not (rules.removes(path) or rules.keeps(path))}
-
-
-def similar_names(rules: Rules) -> str:
-    """Returns a regular expression for Python and Arrow. For `user.email`, it matches `Email` and `e-mail` too."""
-    names = sorted({rule.rpartition(".")[2] for rule in rules.paths} - {*OPTIONAL_COLUMNS, *RAW_COLUMNS})
-    patterns = [*map(re.escape, names), *("[-_ ]?".join(filter(str.isalnum, name)) for name in names)]
-    nothing = r"[^\s\S]"
-    return f"(?i:{'|'.join(filter(None, patterns)) or nothing})"
 
 
 def rule_error(problem: str, hint: str | None = CHOICE) -> MisuseError:

@@ -1,8 +1,4 @@
-"""Checks that the rules can be applied to rows.
-
-A record is bad if it has a value that cannot be hashed, or a *private key*: a JSON key that is an email address, or
-that names a dropped or hashed field inside a map or a text, where no rule reaches it.
-"""
+"""Checks that the rules can be applied to rows. A record is bad if a value has no hash, or a JSON key is private."""
 
 from __future__ import annotations
 
@@ -14,10 +10,10 @@ import pyarrow.compute as pc
 from headwater._headwater import TableColumns, TableRows
 from headwater._sources.names import DECODED, VALUE_ERRORS
 from headwater.errors import CorruptRecordError
-from headwater.lake._rules.copies import NearbyRows, check_no_copies, in_large_batches
-from headwater.lake._rules.fields import Field, walk
+from headwater.lake._rules.fields import walk
+from headwater.lake._rules.guesses import NearbyRows, check_no_copies, in_large_batches, rows_with_private_key
 from headwater.lake._rules.hashes import hashed_fields, spelled
-from headwater.lake._rules.names import ADDRESS, ARGUMENTS, new_addresses, rule_error, similar_names, unreachable_error
+from headwater.lake._rules.names import ARGUMENTS, new_addresses, rule_error, unreachable_error
 from headwater.lake._state.rules import Rules, field_paths
 from headwater.lake._state.state import State
 from headwater.lake._tables.stored_rows import Readers
@@ -82,7 +78,6 @@ def _problems(batch: pa.RecordBatch, state: State) -> Iterator[tuple[pa.Array, s
     found = TableColumns(batch.schema)
     hashed = hashed_fields(found, rules, state.fields)
     addresses = new_addresses(rules, found, state.fields)
-    key_pattern = f"(?:{similar_names(rules)}|{ADDRESS.pattern})"
     for field in walk(batch, skips_inside=lambda path: rules.removes(path) or path in addresses):
         path, values, rows = field
         if path in hashed:
@@ -91,7 +86,7 @@ def _problems(batch: pa.RecordBatch, state: State) -> Iterator[tuple[pa.Array, s
         elif path in addresses:
             yield rows.filter(values.is_valid()), _private_key(".".join(addresses[path][:-1]))
         elif not rules.applies_to(path):
-            yield _rows_with_key(field, key_pattern), _private_key(path)
+            yield rows_with_private_key(field, rules), _private_key(path)
 
 
 def _no_hash(path: str, type: pa.DataType, *, is_list: bool) -> str:
@@ -105,15 +100,3 @@ def _no_hash(path: str, type: pa.DataType, *, is_list: bool) -> str:
 def _private_key(path: str) -> str:
     place = f"`{path}`, which is not in `keep`," if path else "it"
     return f"{place} has a key that is an email address, or the name of a dropped or hashed field"
-
-
-def _rows_with_key(field: Field, key_pattern: str) -> pa.Array:
-    """Finds a key in a map, or in text that has JSON."""
-    if pa.types.is_map(field.values.type):
-        field, _ = field.entries()
-        pattern = f"^{key_pattern}$"
-    else:
-        # Matches `"email":`, `'email':`, and `\"email\":` in JSON that is nested in a string.
-        pattern = rf"""["']{key_pattern}\\*["']\s*:"""
-    texts = field.texts
-    return field.rows.filter(pc.match_substring_regex(texts, pattern)) if texts else field.rows[:0]

@@ -1,33 +1,31 @@
-"""Stops a commit if a field without a rule has the values of a dropped or hashed field.
+"""Guesses where a removed field appears again. Names and texts are compared as `contained.folded` spells them.
 
-A *distinctive* value, such as a phone number, makes a field a copy if one text of the same record contains it; see
-`contained.py`. *Short* values, such as small numbers, dates and words, often occur by chance. They only count if most
-values of the field contain one, and that takes many rows to show.
+catches                                      misses
+its name, for a column or a JSON key         another name; a name in text without quotes and a colon
+an email address as a JSON key               other private keys, unless they have a distinctive value of the batch
+an email address in a text                   all of them, unless the name of a rule contains `mail`
+a distinctive value, such as a phone number  one of another record; a part of it; its hash or Base64
+short values, such as words and dates        fewer than ten different ones, or in at most two thirds of a field
 """
 
 from __future__ import annotations
 
 import json
 import random
+import re
 from collections.abc import Callable, Iterable, Iterator
+from functools import lru_cache
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from headwater._headwater import TableRows
-from headwater._sources.names import DECODED
-from headwater.lake._rules.contained import (
-    LENGTH_MIN,
-    MARK,
-    PREFIX_BYTES,
-    SEPARATOR,
-    ValueIndex,
-    is_distinctive,
-    may_contain,
-)
+from headwater._sources.names import DECODED, OPTIONAL_COLUMNS
+from headwater.lake._rules import contained
+from headwater.lake._rules.contained import SEPARATOR, ValueIndex, folded_text, is_distinctive, may_contain
 from headwater.lake._rules.fields import Field, walk
 from headwater.lake._rules.hashes import as_bytes, has_one_spelling, spelling
-from headwater.lake._rules.names import ADDRESS, rule_error
+from headwater.lake._rules.names import ADDRESS, RAW_COLUMNS, rule_error
 from headwater.lake._state.rules import Rules, field_names, field_paths
 from headwater.lake._state.state import State
 
@@ -35,36 +33,75 @@ from headwater.lake._state.state import State
 _VALUES_MIN = 10
 _SAMPLE_SIZE = 75
 # A smaller batch may have too few values for that.
-ROWS_MIN = 1000
+_ROWS_MIN = 1000
 
 # Reads about this many records of the topic before the new rows, and as many after them.
 NearbyRows = Callable[[int], Iterable[TableRows]]
 
 
+def check_no_similar_names(state: State) -> None:
+    for parts, _ in field_names(state.fields):
+        path = ".".join(parts)
+        if is_similar_name(parts[-1], state.reading.rules) and not state.reading.rules.applies_to(path):
+            raise rule_error(f"the records also have `{path}`, whose name is that of a dropped or hashed field")
+
+
 def check_no_copies(batch: pa.RecordBatch, state: State, nearby: NearbyRows | None = None) -> None:
-    """Raises a `MisuseError` that asks for a rule for such a field."""
     removed, remaining = _fields(batch, state)
-    # This comes first, because the other errors would quote such a name.
-    _check_names(removed, state)
-    _check_addresses(remaining, state.reading.rules)
+    # This comes first, because the other errors would quote such a key.
+    _check_keys(removed, state)
+    for field in remaining if any("mail" in rule.casefold() for rule in state.reading.rules.paths) else ():
+        if _rows_matching(field, ADDRESS.pattern, needs=r"@|%40|\\u0040"):
+            raise rule_error(f"the records also have email addresses in `{field.path}`")
     remaining = _comparable(remaining, with_keys=True)
     copies = _with_distinctive_values(removed, remaining) or _with_short_values(removed, remaining, _VALUES_MIN)
-    if not copies and nearby and len(batch) < ROWS_MIN:
+    if not copies and nearby and len(batch) < _ROWS_MIN:
         # One short value makes a field a suspect, and the records around the batch decide.
         suspects = _with_short_values(removed, remaining, values_min=1)
-        for more in in_large_batches(nearby(ROWS_MIN)) if suspects else ():
+        for more in in_large_batches(nearby(_ROWS_MIN)) if suspects else ():
             removed, remaining = _fields(more, state)
             copies |= suspects & _with_short_values(removed, _comparable(remaining, with_keys=True), _VALUES_MIN)
     if copies:
         raise rule_error(f"`{min(copies)}` repeats a dropped or hashed field of its record")
 
 
+def rows_with_private_key(field: Field, rules: Rules) -> pa.Array:
+    """Finds a similar name or an address as a key of a map, or in text such as `"email":` and `'email':`."""
+    key = f"(?:{_similar_names(rules.paths)}|{ADDRESS.pattern})"
+    if pa.types.is_map(field.values.type):
+        return _rows_matching(field.entries()[0], f"^{key}$", needs="")
+    return _rows_matching(field, rf"""["']{key}["']\s*:""", needs=r"""["']|%2[27]|\\u002[27]""")
+
+
+def is_similar_name(name: str, rules: Rules) -> bool:
+    return bool(re.fullmatch(_similar_names(rules.paths), folded_text(name)))
+
+
+@lru_cache
+def _similar_names(paths: frozenset[str]) -> str:
+    """Returns a regular expression for Python and Arrow. For `user.email`, it matches `Email` and `e-mail` too."""
+    names = sorted(map(folded_text, {rule.rpartition(".")[2] for rule in paths} - {*OPTIONAL_COLUMNS, *RAW_COLUMNS}))
+    patterns = [*map(re.escape, names), *("[-_ ]?".join(filter(str.isalnum, name)) for name in names)]
+    return "|".join(filter(None, patterns)) or r"[^\s\S]"
+
+
+def _rows_matching(field: Field, pattern: str, needs: str) -> pa.Array:
+    """Searches the folded texts. Folding is slow, so it skips plain ASCII and the texts that do not match `needs`."""
+    if not field.texts:
+        return field.rows[:0]
+    _, texts, rows = field._replace(values=field.texts).where(pc.match_substring_regex(field.texts, needs))
+    is_unusual = pc.match_substring_regex(texts, r"[\\%[:^ascii:]]")
+    folded = pa.array(map(folded_text, texts.filter(is_unusual).to_pylist()), texts.type)
+    texts = pc.replace_with_mask(pc.ascii_lower(texts), is_unusual, folded)
+    return rows.filter(pc.match_substring_regex(texts, pattern))
+
+
 def in_large_batches(batches: Iterable[TableRows]) -> Iterator[pa.RecordBatch]:
-    """Joins batches until each has `ROWS_MIN` rows."""
+    """Joins batches until each has `_ROWS_MIN` rows."""
     remaining = map(pa.record_batch, filter(None, batches))
     for first in remaining:
         joined = [first]
-        while sum(map(len, joined)) < ROWS_MIN and (more := next(remaining, None)):
+        while sum(map(len, joined)) < _ROWS_MIN and (more := next(remaining, None)):
             joined.append(more)
         yield from pa.Table.from_batches(joined).combine_chunks().to_batches()
 
@@ -79,7 +116,7 @@ def _fields(batch: pa.RecordBatch, state: State) -> tuple[list[Field], list[Fiel
     return removed, [field for field in fields if field.path in stored and not rules.applies_to(field.path)]
 
 
-def _check_names(removed: list[Field], state: State) -> None:
+def _check_keys(removed: list[Field], state: State) -> None:
     """A JSON key becomes the name of a field, so it must not have a removed value either."""
     paths = [names for names, _ in field_names(state.fields) if is_distinctive(names[-1].encode())]
     paths = [names for names in paths if not state.reading.rules.applies_to(".".join(names))]
@@ -93,17 +130,6 @@ def _check_names(removed: list[Field], state: State) -> None:
             if parent := ".".join(names[:-1]):
                 raise rule_error(f"`{parent}` {problem}")
             raise rule_error(f"a record {problem}", "export to a new table with the other fields in `columns`")
-
-
-def _check_addresses(remaining: list[Field], rules: Rules) -> None:
-    """If a rule removes email addresses, any other one may be a copy, also from another record."""
-    if not any("mail" in rule.casefold() for rule in rules.paths):
-        return
-    for field in remaining:
-        # Searching for the `@` first is much faster.
-        texts = field.texts and field.texts.filter(pc.match_substring(field.texts, "@"))
-        if texts and pc.match_substring_regex(texts, ADDRESS.pattern).true_count:
-            raise rule_error(f"the records also have email addresses in `{field.path}`")
 
 
 def _comparable(fields: list[Field], *, with_keys: bool) -> list[Field]:
@@ -148,7 +174,7 @@ def _at_least(field: Field, length: int) -> Field:
 
 
 def _maybe_distinctive(field: Field) -> Field:
-    return _at_least(field.where(pc.match_substring_regex(field.values, MARK)), LENGTH_MIN)
+    return _at_least(field.where(pc.match_substring_regex(field.values, contained.MARK)), contained.LENGTH_MIN)
 
 
 def _by_row(fields: list[Field]) -> dict[int, bytes]:
@@ -164,7 +190,7 @@ def _by_row(fields: list[Field]) -> dict[int, bytes]:
 def _with_distinctive_values(removed: list[Field], remaining: list[Field]) -> set[str]:
     """Returns the fields that contain a removed distinctive value, in the first row that has such a field."""
     values_by_row = _by_row(list(map(_maybe_distinctive, removed)))
-    texts_by_row = _by_row([_at_least(field, PREFIX_BYTES) for field in remaining if values_by_row])
+    texts_by_row = _by_row([_at_least(field, contained.PREFIX_BYTES) for field in remaining if values_by_row])
     for row, values in values_by_row.items():
         texts = texts_by_row.get(row, b"")
         # All texts of a row are searched at once. Few rows need the index, and only a hit needs the single fields.
