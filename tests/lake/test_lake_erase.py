@@ -162,7 +162,7 @@ def test_a_table_of_bytes_and_a_table_of_originals(new_lake: Callable[..., Lake]
     raw = new_lake()
     send_text(raw, json.dumps(ANN), json.dumps(BOB), f"login of {EMAIL}")
     raw.export(value_format="bytes")
-    with pytest.raises(MisuseError, match=f"{ONE_UNCLEAR} .*not as a field: b'login of"):
+    with pytest.raises(MisuseError, match=f"{ONE_UNCLEAR} .*may match the filter: b'login of"):
         lake.erase(raw.to, OF_ANN)
     assert lake.erase(raw.to, f'$ ~ "login of {EMAIL}"').rows == 1
     assert lake.erase(raw.to, OF_ANN).rows == 0
@@ -334,7 +334,7 @@ def test_a_part_of_a_text_does_not_match_a_bad_row(directory: Lake) -> None:
     send_text(directory, '{"name": "Ann Smith", "n', "a text, without a name", json.dumps(json.dumps({"name": "Ann"})))
     directory.export()
     assert lake.erase(directory.to, 'name = ""').rows == 1
-    with pytest.raises(MisuseError, match=r'erased \(3\), .*not as a field: .*"Ann Smith", "n'):
+    with pytest.raises(MisuseError, match=r'erased \(3\), .*may match the filter: .*"Ann Smith", "n'):
         lake.erase(directory.to, "name = Ann")
     assert len(directory.read()) == 7
 
@@ -345,6 +345,9 @@ def test_a_part_of_a_text_does_not_match_a_bad_row(directory: Lake) -> None:
         ("error 7 of 9", "id != 7"),
         ('{"id": 7', "id = 7"),
         ('{"id": 7', "id != 7"),
+        ('{"name": "Ann", "i', "id < 8"),
+        ('{"n": "x", "id": {"shop": 1, "user": 9}}', "id < 8"),
+        (f'{{"n": "x", "email": {{"{EMAIL}": 1}}, "', "email ~ ann@"),
         ('{"name": "Ann', "name = Ann"),
         ('{"n": "x", "id": 8, "friend": {"id": 7}}', "id = 7"),
         ('{"n": "x", "seller": {"id": 7}}', "id = 7"),
@@ -374,6 +377,39 @@ def test_a_row_that_may_be_of_someone_else_stays_and_is_an_error(directory: Lake
     with pytest.raises(MisuseError, match=ONE_UNCLEAR):
         lake.erase(directory.to, condition)
     assert list(filter(None, directory.column("__value_raw"))) == [raw.encode()]
+
+
+@pytest.mark.parametrize("options", [{"bad_rows": "column"}, {"value_format": "bytes"}], ids=["columns", "bytes"])
+@pytest.mark.parametrize(
+    ("condition", "matching", "other"),
+    [
+        (OF_ANN, EMAIL, "bob"),
+        (f"email == {EMAIL}", EMAIL, "bob"),
+        ("email != bob and email != null", EMAIL, "bob"),
+        ('email ~ "änn@"', "Änn@example.com", "bob"),
+        ("email < b", EMAIL, "bob"),
+        ("age < 13", 9, 13),
+        ("age <= 9", 9, 10),
+        ("age > 9", 10, 9),
+        ("age >= 9.5", 9.5, 9),
+    ],
+)
+def test_each_operator_on_raw_bytes(directory: Lake, options: Any, condition: str, matching: Any, other: Any) -> None:
+    name = condition.split(maxsplit=1)[0]
+    yes = json.dumps({name: matching})
+    no = json.dumps({name: other})
+    send_text(directory, no)
+    directory.export(**options)
+    erased = [f'{yes[:-1]}, "x', f'{{"after": {yes}, "x']
+    unclear = [f'{{"unclear": {yes}, "x', f"unclear {yes}", f'{{"unclear": 0, {yes[1:-1]}'.removesuffix('"')]
+    kept = [f'{no[:-1]}, "x', f'{{"after": {no}, "x']
+    send_text(directory, *erased, *unclear, *kept)
+    directory.export(**options)
+    with pytest.raises(MisuseError, match=r"are erased \(2\), but raw records remain \(3\)"):
+        lake.erase(directory.to, condition)
+    assert lake.erase(directory.to, f'{condition} and $ != "unclear"').rows == 0
+    raws = pq.read_table(directory.to)["__value_raw" if "bad_rows" in options else "value"].to_pylist()
+    assert {raw.decode() for raw in raws if raw} - {no} == {*unclear, *kept}
 
 
 def test_an_unclear_record_keeps_no_row_that_clearly_matches(local: Lake) -> None:

@@ -18,7 +18,6 @@ from headwater._process.extras import require
 from headwater._runtime.waits import interruptible, watched
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._commits.retention import prune
-from headwater.lake._erase.raw_search import mentions
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.detection import Location, open_existing
 from headwater.lake._messages import log
@@ -98,7 +97,7 @@ def erase(
             if found.unclear:
                 raise MisuseError(
                     f"the rows that match {'would be' if dry_run else 'are'} erased ({rows:,}), but raw records remain "
-                    f"({len(found.unclear):,}) that have a value of the filter, though not as a field: "
+                    f"({len(found.unclear):,}) that may match the filter: "
                     + ", ".join(map(repr, found.unclear[:_SHOWN_RECORDS])),
                     hint=_UNCLEAR_HINT,
                 )
@@ -240,6 +239,8 @@ class _Eraser:
 
 def _check_address_is_gone(state: State, address: str) -> None:
     """Raises a `MisuseError` if the table's metadata still has an erased email address."""
+    from headwater.lake._erase.raw_search import mentions
+
     for names in address_fields(state.fields).values():
         if mentions(names[-1], address):
             path = ".".join(map(json.dumps, names))

@@ -1,7 +1,8 @@
-"""Searches bytes for a field with a value, where a filter cannot: in broken JSON, in text, or in another shape.
+"""Tests a condition on raw bytes, also where a filter cannot: in broken JSON, in text, or in another shape.
 
-Only decoded JSON can match: the bytes, JSON inside a string, or the complete beginning of JSON that was cut off. Bytes
-that are not JSON are also searched as text, which makes them unclear if they mention the value. For `id = 7`:
+Only decoded JSON can match: the bytes, JSON inside a string, or the complete beginning of JSON that was cut off. Other
+text is unclear if it has the operand of `=` or `~`, or the field's name for `!= null`. For `<`, `<=`, `>` and `>=`, any
+such text is unclear unless the field was decoded, and so is a match in the field's parent or member. For `id = 7`:
 
     [{"ID": "7"}]                 YES        in a list, in any case, quoted or not
     {"after": {"id": 7}}          YES        in an envelope
@@ -23,12 +24,15 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from enum import IntEnum
-from itertools import dropwhile
+from itertools import compress, dropwhile
 from typing import NamedTuple
 
+from headwater._headwater import FieldFilter
+from headwater.lake._erase.conditions import Condition
 from headwater.lake._rules.contained import folded
 
 _ENVELOPES = ("payload", "after", "before")
+_LITERAL = re.compile(r"true|false|-?(0|[1-9]\d*)(\.\d+)?", re.ASCII)
 # Invalid JSON, a number with too large an exponent, and too many levels.
 _NOT_DECODABLE = (ValueError, ArithmeticError, RecursionError)
 # A bracket, a comma, or a string with the colon before it. The text may end inside the string.
@@ -57,52 +61,62 @@ class _Value(NamedTuple):
     """A value that is not null and has no others inside. Without a key in its path, it is unknown text."""
 
     path: _Path
-    content: str | Decimal
+    as_json: str
 
-    def is_in(self, field: Sequence[str]) -> Match:
+    def is_in(self, field: Sequence[str], if_related: Match = Match.YES) -> Match:
         """Returns whether it belongs to `field`. That is unclear for a field of the same name in another object."""
         names = [name.casefold() for name in self.path if name is not None]
         wanted = [name.casefold() for name in field]
         for path in (names, list(dropwhile(lambda name: name in _ENVELOPES and name != wanted[0], names))):
             # A parent also counts, because a row is often bad for having a value in place of an object.
             if path and path[: len(wanted)] == wanted[: len(path)]:
-                return Match.YES
+                return Match.YES if path == wanted else if_related
         return Match.UNCLEAR if wanted[-1] in names else Match.NO
 
 
-def mentions(text: str, word: str) -> bool:
+def mentions(text: str, word: str, *, as_part: bool = False) -> bool:
     """Returns whether a text has a word, in any case and with any escapes."""
     plain = folded(text.encode(errors="replace"))
     wanted = folded(word.encode())
     # Binary formats and UTF-16 have no boundaries between words.
-    if b"\0" in plain:
+    if as_part or b"\0" in plain:
         return wanted in plain.replace(b"\0", b"")
     # It must not be part of a longer word, number or email address.
     return bool(re.search(rb"(?<![\w.@-])%s(?![\w@-]|\.\w)" % re.escape(wanted), plain))
 
 
-def search(raw: bytes | None, field: Sequence[str], text: str | None) -> Match:
-    """Returns whether `field` has the value `text`, or without a text, any value but null."""
-    values = _values(raw.decode("utf-8-sig", "replace")) if raw else []
-    if text is None:
-        name = field[-1].casefold()
-        named = [each for each in values if name in map(str.casefold, filter(None, each.path))]
-        return max([_in_unknown_text(values, name), *(each.is_in(field) for each in named)])
-    spellings: list[object] = [text]
-    with suppress(*_NOT_DECODABLE):
-        if isinstance(number := _decode(text), Decimal):
-            spellings.append(number)
-    found = max((each.is_in(field) for each in values if each.content in spellings), default=Match.NO)
-    if not found:
-        is_key_in_field = any(text in each.path and each.is_in(field) for each in values)
-        return Match.UNCLEAR if is_key_in_field else _in_unknown_text(values, text)
-    has_other_value = any(each.path == tuple(field) and each.content not in spellings for each in values)
-    return Match.UNCLEAR if has_other_value else found
+def by_filter(condition: Condition, raws: Sequence[bytes | None]) -> list[Match]:
+    return list(map(Match.of, FieldFilter(str(condition)).matches(raws, raws)))
 
 
-def _in_unknown_text(values: list[_Value], word: str) -> Match:
-    texts = [str(each.content) for each in values if not any(each.path)]
-    return Match.UNCLEAR if word and any(mentions(text, word) for text in texts) else Match.NO
+def by_search(condition: Condition, raws: Sequence[bytes | None]) -> list[Match]:
+    pairs = zip(by_filter(condition, raws), raws, strict=True)
+    return [match or _search(condition, raw) if raw else match for match, raw in pairs]
+
+
+def _search(condition: Condition, raw: bytes) -> Match:
+    field = (condition.is_on_key and condition.field[1:]) or condition.field
+    values = _values(raw.decode("utf-8-sig", "replace"))
+    unknown = [str(_decode(each.as_json)) for each in values if not any(each.path)]
+    if condition.is_null_test:
+        named = [each for each in values if field[-1].casefold() in map(str.casefold, filter(None, each.path))]
+        return max([_unclear_if_in(unknown, field[-1]), *(each.is_in(field) for each in named)])
+    is_range = condition.operator[0] in "<>"
+    is_quoted = condition.is_quoted and not (condition.is_equality and _LITERAL.fullmatch(condition.operand))
+    # In a list, a filter does not take `true` for plain text.
+    lists = [f"[{each.as_json}]".encode(errors="replace") for each in values]
+    hits = set(compress(values, by_filter(condition._replace(path=["$"], is_quoted=is_quoted), lists)))
+    if found := max((each.is_in(field, Match.UNCLEAR if is_range else Match.YES) for each in hits), default=Match.NO):
+        return Match.UNCLEAR if any(each.path == tuple(field) for each in {*values} - hits) else found
+    if is_range:
+        is_decoded = any(each.is_in(field, Match.NO) == Match.YES for each in values)
+        return Match.UNCLEAR if unknown and not is_decoded else Match.NO
+    keys = [key for each in values if each.is_in(field) for key in each.path[len(field) :] if key and key not in field]
+    return _unclear_if_in(unknown + keys, condition.operand, as_part=condition.operator == "~")
+
+
+def _unclear_if_in(texts: list[str], word: str, *, as_part: bool = False) -> Match:
+    return Match.UNCLEAR if word and any(mentions(text, word, as_part=as_part) for text in texts) else Match.NO
 
 
 def _decode(text: str) -> object:
@@ -113,7 +127,7 @@ def _decode(text: str) -> object:
 def _values(text: str, path: _Path = ()) -> list[_Value]:
     with suppress(*_NOT_DECODABLE):
         return list(_flattened(_decode(text), path))
-    values = [_Value((), text)]
+    values = [_Value((), json.dumps(text))]
     with suppress(*_NOT_DECODABLE):
         values += list(_flattened(_decode(_complete_beginning(text)), path))
     return values
@@ -121,20 +135,19 @@ def _values(text: str, path: _Path = ()) -> list[_Value]:
 
 def _flattened(value: object, path: _Path) -> Iterator[_Value]:
     match value:
-        case bool() | []:
-            yield _Value(path, json.dumps(value))
-        case tuple():
+        case tuple() if value:
             for key, member in value:
                 yield from _flattened(member, (*path, key))
-        case list():
+        case list() if value:
             for element in value:
                 yield from _flattened(element, (*path, None))
-        case str() if '"' in value and ":" in value:
-            yield from _values(value, (*path, None))
-            if any(path):
-                yield _Value(path, value)
-        case str() | Decimal():
-            yield _Value(path, value)
+        case Decimal():
+            yield _Value(path, str(value))
+        case str() | bool() | []:
+            has_json = isinstance(value, str) and '"' in value and ":" in value
+            yield from _values(str(value), (*path, None)) if has_json else ()
+            if any(path) or not has_json:
+                yield _Value(path, json.dumps(value, ensure_ascii=False))
 
 
 def _complete_beginning(text: str) -> str:
