@@ -7,8 +7,8 @@
 //! ```
 //!
 //! A batch closes at `batch.size`. While an earlier batch of its partition still waits to be sent, it grows up to
-//! `headwater.batch.size.max` instead. Memory is reserved per batch in steps of `batch.size`, so most records need no
-//! atomic operation on shared memory.
+//! `headwater.batch.size.max` instead. Memory is reserved per batch in steps of up to `batch.size`, so most records
+//! need no atomic operation on shared memory.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -28,6 +28,11 @@ use super::obstacles::Obstacles;
 use crate::config::ProducerConfig;
 use crate::error::{Blocked, ClientError, ProduceError};
 use crate::metadata::TopicMetadata;
+
+/// The batches that a busy partition has at a time: five in flight, and those that wait.
+const BATCHES_PER_PARTITION: usize = 8;
+/// The smallest step in which memory is reserved, unless `batch.size` is smaller. A batch needs about this much itself.
+const STEP_BYTES_MIN: usize = 512;
 
 /// A topic of one producer, looked up once. Cheap to clone.
 #[derive(Clone)]
@@ -134,6 +139,8 @@ pub(crate) struct Accumulator {
     pub(crate) wake_sender: Notify,
     /// Whether the sender sleeps without a timer that would wake it for a new linger.
     pub(crate) sender_idle: AtomicBool,
+    /// The number of partitions of all topics.
+    queue_count: AtomicUsize,
     memory_used: AtomicUsize,
     pub(crate) memory_freed: Notify,
     /// Number of callers that wait for memory. Batches do not linger meanwhile.
@@ -177,6 +184,7 @@ impl Accumulator {
             announced: Mutex::default(),
             wake_sender: Notify::new(),
             sender_idle: AtomicBool::new(false),
+            queue_count: AtomicUsize::new(0),
             memory_used: AtomicUsize::new(0),
             memory_freed: Notify::new(),
             waiting_for_memory: AtomicUsize::new(0),
@@ -230,6 +238,7 @@ impl Accumulator {
                     _ => Vec::new(),
                 };
                 let count = metadata.partitions.len();
+                self.queue_count.fetch_add(count.saturating_sub(queues.len()), Ordering::Relaxed);
                 for partition in queues.len()..count {
                     queues.push(Arc::new(PartitionQueue {
                         topic: Arc::clone(&topic.name),
@@ -339,10 +348,11 @@ impl Accumulator {
         if needed <= batch.reserved {
             return true;
         }
-        if !waiting || needed > self.config.batch_limit() {
+        let limit = if waiting { self.config.batch_limit() } else { self.config.batch_size };
+        if needed > limit {
             return false;
         }
-        let more = (needed - batch.reserved).max(self.config.batch_size);
+        let more = (batch.reserved + self.step_bytes()).min(limit).max(needed) - batch.reserved;
         let reserved = self.reserve(more);
         if reserved {
             batch.reserved += more;
@@ -350,10 +360,17 @@ impl Accumulator {
         reserved
     }
 
+    /// Returns how much memory a batch reserves at a time. If thousands of partitions each took `batch.size`, memory
+    /// would run out before any batch has a second record.
+    fn step_bytes(&self) -> usize {
+        let batches = BATCHES_PER_PARTITION * self.queue_count.load(Ordering::Relaxed).max(1);
+        (self.config.buffer_memory / batches).max(STEP_BYTES_MIN).min(self.config.batch_size)
+    }
+
     #[cold]
     fn open_batch(&self, queue: &PartitionQueue, size: usize) -> Result<Batch, ProduceError> {
         let stamp = self.gate.pass().map_err(ProduceError::Failed)?;
-        let reserved = self.config.batch_size.max(size + BATCH_OVERHEAD);
+        let reserved = self.step_bytes().max(size + BATCH_OVERHEAD);
         if !self.reserve(reserved) {
             // Wake the sender: batches must not linger while a caller waits for memory.
             self.wake_sender.notify_one();
@@ -422,10 +439,7 @@ impl Accumulator {
     /// Returns whether a new batch for this record could be opened now.
     pub(crate) fn has_room(&self, record: &ProduceRecord<'_>) -> bool {
         let size = BatchBuilder::record_size_max(record.key, record.value, record.headers);
-        self.room_for(
-            self.memory_used.load(Ordering::Acquire),
-            self.config.batch_size.max(size + BATCH_OVERHEAD),
-        )
+        self.room_for(self.memory_used.load(Ordering::Acquire), self.step_bytes().max(size + BATCH_OVERHEAD))
     }
 
     fn release(&self, bytes: usize) {

@@ -363,3 +363,18 @@ fn a_recreated_topic_may_have_fewer_partitions() {
         assert_eq!(TopicHandle(topic.clone()).partition_count(), Some(2));
     });
 }
+
+#[test]
+fn thousands_of_partitions_each_get_a_batch_of_several_records() {
+    sim::run(10, |env| async move {
+        let accumulator = Accumulator::new(ProducerConfig::default(), env.into());
+        let (topic, _) = accumulator.topic("t").unwrap();
+        accumulator.update_topic(&topic, Ok(&led_by_last(8000)));
+        for partition in (0..8000).cycle().take(10 * 8000) {
+            let record =
+                ProduceRecord { partition: Some(partition), value: Some(&[0; 100]), ..Default::default() };
+            accumulator.append(&topic, &record, false).unwrap();
+        }
+        assert_eq!(accumulator.incomplete().len(), 8000);
+    });
+}
