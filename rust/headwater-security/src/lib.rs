@@ -54,6 +54,11 @@ pub use settings::{SecurityProtocol, SecuritySettings, SettingsError};
 pub use tls::{Tls, TlsStream};
 pub use token::{Token, TokenCallback};
 
+/// Returns the SHA-256 of `bytes`.
+pub fn sha256(bytes: &[u8]) -> impl AsRef<[u8]> + use<> {
+    ring::digest::digest(&ring::digest::SHA256, bytes)
+}
+
 /// How a client secures its connections. The default is `PLAINTEXT`.
 #[derive(Clone, Default)]
 pub struct ClientSecurity {

@@ -1,9 +1,9 @@
 //! Hashes the rows that a SQL source has read. `connect/_sql/fingerprint.py` describes the stored format.
 
 use headwater_record::crc32;
+use headwater_security::sha256;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList, PyString};
-use ring::digest::{SHA256, digest};
 
 use crate::connectors::spelling::{repr, tuple_repr};
 
@@ -65,7 +65,7 @@ pub(crate) fn sha256_prefixes<'py>(
         prefixes.clear();
         for (texts, length) in &parts {
             let text = texts.get_item(row)?.cast_into::<PyString>()?;
-            prefixes.extend(digest(&SHA256, text.to_str()?.as_bytes()).as_ref().iter().take(*length));
+            prefixes.extend(sha256(text.to_str()?.as_bytes()).as_ref().iter().take(*length));
         }
         Ok(PyBytes::new(py, &prefixes))
     };
