@@ -62,7 +62,8 @@ fn a_new_log_takes_four_syncs() {
 
 #[test]
 fn deleting_many_logs_writes_the_checkpoints_once() {
-    sim::run(1, |env| async move {
+    // An even seed, because Windows may delay a deletion.
+    sim::run(2, |env| async move {
         let (directory, _) = start(&env).await;
         let names =
             Vec::from_iter((0..20).map(|index| create(&directory, index).identity().topic_partition()));
