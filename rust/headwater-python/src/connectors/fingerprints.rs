@@ -1,13 +1,13 @@
 //! Hashes the rows that a SQL source has read. `connect/_sql/fingerprint.py` describes the stored format.
 
+use blake2::digest::consts::U8;
+use blake2::{Blake2b, Digest};
 use headwater_record::crc32;
 use headwater_security::sha256;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList, PyString};
 
 use crate::connectors::spelling::{repr, tuple_repr};
-
-const KEY_BYTES: usize = 8;
 
 #[pyfunction]
 pub(crate) fn sqlite_fingerprints<'py>(
@@ -16,8 +16,6 @@ pub(crate) fn sqlite_fingerprints<'py>(
     columns: Vec<Bound<'py, PyList>>,
 ) -> PyResult<Vec<Bound<'py, PyBytes>>> {
     let mut fingerprints = Vec::with_capacity(increasing.len());
-    let mut key_hash = blake2b_simd::Params::new();
-    key_hash.hash_length(KEY_BYTES);
     let mut values = Vec::new();
     let mut text = Vec::new();
     let mut fingerprint = Vec::new();
@@ -26,7 +24,7 @@ pub(crate) fn sqlite_fingerprints<'py>(
         read_row(&key, row, &mut values)?;
         text.clear();
         tuple_repr(&mut text, &values)?;
-        fingerprint.extend_from_slice(key_hash.hash(&text).as_bytes());
+        fingerprint.extend_from_slice(&Blake2b::<U8>::digest(&text));
 
         text.clear();
         repr(&mut text, &value)?;
