@@ -173,6 +173,16 @@ def test_bad_rows_do_not_add_commits(pipeline, sql, monkeypatch, mode):
     assert dead_offsets(pipeline) == list(range(3, 100, 10))
 
 
+def test_a_conflict_does_not_repeat_the_dead_letters_before_it(pipeline, sql):
+    sql("create table t (id int primary key, n int unique check (n > 0))")
+    pipeline.send(*keyed(1, -2), ("3", {"id": 3, "n": 1}), *keyed(4))
+    for _ in range(2):
+        with pytest.raises(PipelineError, match="conflicts with another row"):
+            pipeline.run(upsert(pipeline, sql))
+    assert sql("select id from t") == [(1,)]
+    assert [record.key for record in pipeline.records(pipeline.dead)] == [b"-2"]
+
+
 def test_too_many_fields_are_named_as_the_cause(pipeline, sql):
     pipeline.send((None, {f"c{number}": 1 for number in range(2001)}))
     with pytest.raises(PipelineError, match="the fields need 2,001") as raised:

@@ -389,7 +389,8 @@ class SqlSink(DatabaseConnector, RowSink):
                 size *= 2
             database.execute("release part")
         self._roll_back()
-        return bad
+        # If the pipeline stops, only the runner's search moves the position past the bad records before that place.
+        return bad if start >= len(rows) else []
 
     def _truncations(self, offsets: Mapping[str, int]) -> list[Truncation]:
         """Returns those that were applied, unless the position has moved back because the topic has lost records."""
