@@ -658,6 +658,7 @@ def test_a_part_of_a_longer_word_or_number_is_no_copy(directory: Lake) -> None:
         ("Ann Lee", "Joann Lee and Ann Leeds"),
         ("4815162", "order 94815162, 48151623 or 48151.62"),
         ("4815162", "at 59.4815162, trace 0af4815162bc93de"),
+        ("25678901", "at 1767225678901, order 125678901"),
         ("10.2.1.13", "10.2.11.3 or 10.2.1.134"),
         ("1000000", "over 1000000 sold"),
         ("1250000000000", "a debt of 1250000000000"),
@@ -667,6 +668,16 @@ def test_a_part_of_a_longer_word_or_number_is_no_copy(directory: Lake) -> None:
     directory.send([{"private": private, "note": note} for private, note in pairs])
     directory.send([{"private": "Ann Lee", "words": ["to be Ann", "Lee or not"]}])
     assert directory.export(drop="private").records == len(pairs) + 1
+
+
+@pytest.mark.parametrize(
+    ("phone", "copy"),
+    [("4158673091", "+14158673091"), ("415-867-3091", "14158673091"), ("5550 1234", "tel:%2B3545550-1234")],
+)
+def test_a_phone_number_with_its_country_code_is_a_copy(directory: Lake, phone: str, copy: str) -> None:
+    directory.send([{"phone": phone, "sms_to": copy}])
+    with pytest.raises(MisuseError, match="`sms_to` repeats"):
+        directory.export(drop="phone")
 
 
 def test_a_file_name_with_an_at_sign_is_no_address(directory: Lake) -> None:

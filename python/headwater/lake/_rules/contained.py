@@ -1,10 +1,10 @@
 """Finds values inside texts, in time that is linear in the size of both.
 
 A value must begin and end with a word or a number of the text. Case, the escapes of URLs and JSON, spaces, dashes,
-underscores and brackets do not matter:
+underscores, brackets and the country code of a phone number do not matter:
 
     Ann Lee            is in `?q=ann%20lee`       but not in `Ann Leeds`
-    +47 555 01 234     is in `tel(47)555-01234`   but not in `94755501234` or `0.4755501234`
+    555 01 234         is in `tel:+47555-01234`   but not in `955501234` or `0.55501234`
 """
 
 from __future__ import annotations
@@ -33,9 +33,14 @@ SEPARATOR = b"\0"
 _IGNORED = b" \t\r\n-_+()[]"
 # Consecutive `\u` escapes can be one character. JSON inside a string has several backslashes.
 _JSON_ESCAPE = re.compile(rb"(?P<units>(?:\\++u[0-9a-fA-F]{4})+)|\\+(?P<space>[nrt])?")
+# What may be a country code: each of three digits after a plus, or up to three before a number of ten digits.
+# Without a boundary, a shorter number would be found in ids and timestamps by chance.
+_COUNTRY_CODE = rb"(?:(?<=\+)|(?<=\+\d)|(?<=\+\d\d))\d(?=[\d ()-]{7})|(?<![\w.])\d{1,3}(?=\d{10}\b)"
 # A word, a number or any other byte. A hash is one word, because its digits can equal a number by chance.
 # A number ends before `.0`.
-_TOKEN = re.compile(rb"\b[0-9a-f]{12,}\b|[a-z]+|\d+(?=\.0(?![.\d]))|\d+(?:\.\d+)*|[^%s]" % re.escape(_IGNORED))
+_TOKEN = re.compile(
+    rb"%s|\b[0-9a-f]{12,}\b|[a-z]+|\d+(?=\.0(?![.\d]))|\d+(?:\.\d+)*|[^%s]" % (_COUNTRY_CODE, re.escape(_IGNORED))
+)
 # Letters and digits stay together, because random ids have many short numbers between their letters.
 _WORD = re.compile(rb"[a-z\d\x80-\xff]+(?:\.\d+)*")
 
