@@ -25,13 +25,18 @@ EMAIL = "ann@example.com"
 ANN = {"email": EMAIL}
 BOB = {"email": "bob@example.com"}
 OF_ANN = f"email = {EMAIL}"
-ONE_UNCLEAR = r"are erased \(1\), but raw records remain \(1\)"
+ONE_UNCLEAR = r"are erased \(1\), but records remain \(1\)"
 
 
 def send_text(table: Lake, *values: str, key: str | None = None) -> None:
     with headwater.Producer(table.target) as producer:
         for value in values:
             producer.produce(table.topic, value, key=key, partition=0)
+
+
+def check_unclear(table: Lake, condition: str, *, erased: int, unclear: int) -> None:
+    with pytest.raises(MisuseError, match=rf"are erased \({erased}\), but records remain \({unclear}\)"):
+        lake.erase(table.to, condition)
 
 
 def test_erased_rows_stay_away(local: Lake) -> None:
@@ -107,7 +112,7 @@ def test_text_that_only_contains_a_value_is_not_erased_unasked(directory: Lake) 
     directory.export(bad_rows="column")
     send_text(directory, "error 1 of 5", '{"qty": 1', '{"id": 1, "qt', "error 12")
     directory.export()
-    unclear = r"""\(2\), but raw records remain \(2\) .*: b'error 1 of 5', b'{"qty": 1'\nhint: .*`\$ ~ "TEXT"`"""
+    unclear = r"""\(2\), but records remain \(2\) .*: b'error 1 of 5', b'{"qty": 1'\nhint: .*`\$ ~ "TEXT"`"""
     with pytest.raises(MisuseError, match=f"would be erased {unclear}"):
         lake.erase(directory.to, "id = 1", dry_run=True)
     assert len(directory.read()) == 6
@@ -250,8 +255,7 @@ def test_a_value_in_place_of_its_object(directory: Lake) -> None:
     directory.export(bad_rows="column")
     directory.send([{"to": EMAIL}, {"to": BOB["email"], "from": EMAIL}])
     directory.export()
-    assert lake.erase(directory.to, f"to.{OF_ANN}").rows == 1
-    assert directory.column() == [0, 2]
+    check_unclear(directory, f"to.{OF_ANN}", erased=0, unclear=1)
 
 
 def test_the_name_of_a_folder_goes_with_its_rows(local: Lake) -> None:
@@ -286,8 +290,8 @@ def test_a_bad_row_with_another_shape(directory: Lake) -> None:
     directory.export()
     assert lake.erase(directory.to, "__offset = 1", dry_run=True).rows == 2
     assert lake.erase(directory.to, f"__offset >= 1 and {OF_ANN}", dry_run=True).rows == 2
-    assert lake.erase(directory.to, OF_ANN).rows == 3
-    assert sorted(directory.read()["__offset"].to_pylist()) == [0, 1, 3]
+    check_unclear(directory, OF_ANN, erased=2, unclear=1)
+    assert len(directory.read()) == 4
 
 
 def test_raw_bytes_without_the_field_match_no_negation(new_lake: Callable[..., Lake]) -> None:
@@ -347,7 +351,7 @@ def test_a_part_of_a_text_does_not_match_a_bad_row(directory: Lake) -> None:
         ('{"id": 7', "id != 7"),
         ('{"name": "Ann", "i', "id < 8"),
         ('{"n": "x", "id": {"shop": 1, "user": 9}}', "id < 8"),
-        (f'{{"n": "x", "email": {{"{EMAIL}": 1}}, "', "email ~ ann@"),
+        (f'{{"n": "x", "email": {{"{EMAIL}": 1}}, "', OF_ANN),
         ('{"name": "Ann', "name = Ann"),
         ('{"n": "x", "id": 8, "friend": {"id": 7}}', "id = 7"),
         ('{"n": "x", "seller": {"id": 7}}', "id = 7"),
@@ -400,12 +404,12 @@ def test_each_operator_on_raw_bytes(directory: Lake, options: Any, condition: st
     no = json.dumps({name: other})
     send_text(directory, no)
     directory.export(**options)
-    erased = [f'{yes[:-1]}, "x', f'{{"after": {yes}, "x']
+    erased = [f'{yes[:-1]}, "x', f'[{yes}, "x']
     unclear = [f'{{"unclear": {yes}, "x', f"unclear {yes}", f'{{"unclear": 0, {yes[1:-1]}'.removesuffix('"')]
-    kept = [f'{no[:-1]}, "x', f'{{"after": {no}, "x']
+    kept = [f'{no[:-1]}, "x', f'[{no}, "x']
     send_text(directory, *erased, *unclear, *kept)
     directory.export(**options)
-    with pytest.raises(MisuseError, match=r"are erased \(2\), but raw records remain \(3\)"):
+    with pytest.raises(MisuseError, match=r"are erased \(2\), but records remain \(3\)"):
         lake.erase(directory.to, condition)
     assert lake.erase(directory.to, f'{condition} and $ != "unclear"').rows == 0
     raws = pq.read_table(directory.to)["__value_raw" if "bad_rows" in options else "value"].to_pylist()
@@ -418,7 +422,7 @@ def test_an_unclear_record_keeps_no_row_that_clearly_matches(local: Lake) -> Non
     local.send([ANN | {"id": 17, "n": "x"}, BOB | {"id": 30, "n": "x", "customer": {"id": 17}}])
     local.export()
     for erased in (2, 0):
-        with pytest.raises(MisuseError, match=rf"are erased \({erased}\), but raw records remain \(1\) .*bob@"):
+        with pytest.raises(MisuseError, match=rf"are erased \({erased}\), but records remain \(1\) .*bob@"):
             lake.erase(local.to, "id = 17", purge=True)
     assert local.column("id") == [30]
     assert EMAIL.encode() not in stored_bytes(local.to)
@@ -439,11 +443,10 @@ def test_an_erasure_succeeds_once_its_filter_keeps_each_unclear_record(directory
 
 
 def test_valid_json_in_a_table_of_bytes(directory: Lake) -> None:
-    others = [{"after": BOB}, BOB | {"friend": ANN}]
-    send_text(directory, *map(json.dumps, [{"after": ANN}, {"payload": {"before": ANN}}, {"Email": EMAIL}, *others]))
+    others = [{"after": BOB}, {"after": ANN}, {"payload": {"before": ANN}}, {"Email": EMAIL}, BOB | {"friend": ANN}]
+    send_text(directory, *map(json.dumps, [ANN, *others]))
     directory.export(value_format="bytes")
-    with pytest.raises(MisuseError, match=r"erased \(3\), .* remain \(1\) .*friend"):
-        lake.erase(directory.to, OF_ANN)
+    check_unclear(directory, OF_ANN, erased=1, unclear=4)
     assert list(map(json.loads, pq.read_table(directory.to)["value"].to_pylist())) == others
 
 
@@ -451,7 +454,8 @@ def test_a_field_that_only_the_original_envelope_has(directory: Lake) -> None:
     event = {"before": None, "op": "c", "source": {"connector": "postgresql", "ts_ms": 1}}
     send_text(directory, *(json.dumps(event | {"after": row}) for row in (ANN | {"n": 0}, BOB | {"n": 1})))
     directory.export(columns=["n"], original_values=True)
-    assert lake.erase(directory.to, OF_ANN).rows == 1
+    check_unclear(directory, OF_ANN, erased=0, unclear=1)
+    assert lake.erase(directory.to, f"after.{OF_ANN}").rows == 1
     assert EMAIL.encode() not in stored_bytes(directory.to)
 
 
@@ -462,8 +466,8 @@ def test_a_bad_row_in_an_envelope(directory: Lake) -> None:
         wrapped = [{"payload": row}, {"before": row}, {"payload": {"after": row}}, {"payload": json.dumps(row)}]
         send_text(directory, *(json.dumps({"n": "x"} | each) for each in wrapped), json.dumps([1, row]))
     directory.export()
-    assert lake.erase(directory.to, "id = 7").rows == 5
-    assert lake.erase(directory.to, "to.id = 9").rows == 5
+    check_unclear(directory, "id = 7", erased=1, unclear=4)
+    check_unclear(directory, "to.id = 9", erased=1, unclear=4)
 
 
 def test_a_field_of_a_bad_key(directory: Lake) -> None:
@@ -487,14 +491,9 @@ def test_escapes_do_not_hide_a_value(directory: Lake) -> None:
     directory.export(bad_rows="column")
     row = r'{"n\u0061me": "\u00C9\u002B\/\uD83D\uDE00"}'
     shapes = [f'{{"n": "x", "after": {row}}}', f'{{"after": {row},', json.dumps({"n": "x", "payload": row})]
-    send_text(directory, *shapes)
+    send_text(directory, *shapes, f"received {row}", f'{row[:-1]}, "x')
     directory.export()
-    condition = 'name = "É+/😀"'
-    assert lake.erase(directory.to, condition).rows == len(shapes)
-    send_text(directory, f"received {row}")
-    directory.export()
-    with pytest.raises(MisuseError, match="raw records remain"):
-        lake.erase(directory.to, condition)
+    check_unclear(directory, 'name = "É+/😀"', erased=1, unclear=4)
 
 
 def test_a_number_in_another_spelling(directory: Lake) -> None:
@@ -502,7 +501,7 @@ def test_a_number_in_another_spelling(directory: Lake) -> None:
     directory.export(bad_rows="column")
     send_text(directory, *(f'{{"n": "x", "after": {{"id": {id}}}}}' for id in ("7.0", "0.7e1", '"07"', "7.01")))
     directory.export()
-    assert lake.erase(directory.to, "id = 7").rows == 2
+    check_unclear(directory, "id = 7", erased=0, unclear=2)
 
 
 def check_counts(table: Lake, counts: dict[str, int | str]) -> None:
@@ -558,3 +557,40 @@ def test_naming_unusual_columns(directory: Lake) -> None:
     paths = {"a.b = 1": "needs quotes", '"a.b" = 1': 1, "by.7 = a": 1, "by.8 != a": "no column", "items.id = 2": 1}
     headers = {"__headers.value = v": 2, "__headers.value != v": 0, "__headers.value ~ v": "has bytes"}
     check_counts(directory, paths | headers | {f"$.{OF_ANN}": 1, f"$.email != {EMAIL}": 1})
+
+
+def test_a_value_inside_the_field_of_a_bad_row_is_no_match(directory: Lake) -> None:
+    directory.send([{"customer": 7}, {"customer": 8}])
+    directory.export(bad_rows="column")
+    directory.send([{"customer": {"id": 9, "visits": 7}}])
+    directory.export()
+    with pytest.raises(MisuseError, match=f"{ONE_UNCLEAR} .*visits"):
+        lake.erase(directory.to, "customer = 7")
+    assert len(directory.read()) == 2
+
+
+@pytest.mark.parametrize("is_retyped", [False, True])
+@pytest.mark.parametrize(
+    ("usual", "other", "condition", "named"),
+    [
+        ([ANN, BOB], {"email": {"work": EMAIL}}, OF_ANN, f"email ~ {EMAIL}"),
+        ([ANN, BOB], {"email": json.dumps([EMAIL])}, OF_ANN, f"email ~ {EMAIL}"),
+        ([{"to": ANN}, {"to": BOB}], {"to": json.dumps(ANN)}, f"to.{OF_ANN}", f"to ~ {EMAIL}"),
+        ([{"to": ANN}, {"to": BOB}], {"to": EMAIL}, f"to.{OF_ANN}", f"to = {EMAIL}"),
+        ([{"to": ANN}, {"to": BOB}], {"to": {"email": {"work": EMAIL}}}, f"to.{OF_ANN}", f"to.email ~ {EMAIL}"),
+    ],
+)
+def test_another_shape_in_a_column_is_unclear(
+    directory: Lake, usual: Any, other: Any, condition: str, named: str, *, is_retyped: bool
+) -> None:
+    directory.send(usual)
+    if is_retyped:
+        directory.export(bad_rows="column")
+    directory.send([other])
+    directory.export(retype=is_retyped)
+    with pytest.raises(MisuseError, match=f"{ONE_UNCLEAR} .*example"):
+        lake.erase(directory.to, condition)
+    assert lake.erase(directory.to, f'{condition} and $ != "example"').rows == 0
+    assert lake.erase(directory.to, named).rows == 1
+    assert lake.erase(directory.to, condition).rows == 0
+    assert directory.column() == [1]

@@ -1,4 +1,5 @@
 """For random conditions and records, `erase` either refuses, or selects the rows that a scan of the topic selects.
+It may also report rows with mixed shapes as unclear. A negation leaves those, although a scan selects them.
 
 The records avoid the differences that the reference lists: raw records, names that only differ in case, and values that
 the table stores in another form.
@@ -147,13 +148,13 @@ def test_erase_refuses_or_selects_like_a_scan(directory: Lake, seed: int) -> Non
         rows = [pa.record_batch(each) for file in table.files() for each in readers.fields(file, table.state)]
     batch = pa.concat_batches(rows)
 
-    def erased(filter: str) -> set[int] | None:
+    def erased(filter: str) -> tuple[set[int], int] | None:
+        """Returns the erased offsets and the number of unclear rows."""
         try:
             others, unclear = Matcher(filter, table.state).without_matches(TableRows(batch))
         except MisuseError:
             return None
-        assert not unclear
-        return set(range(len(batch))) - {*pa.record_batch(others)["offset_copy"].to_pylist()}
+        return set(range(len(batch))) - {*pa.record_batch(others)["offset_copy"].to_pylist()}, len(unclear)
 
     def scanned(filter: str) -> set[int]:
         try:
@@ -168,7 +169,10 @@ def test_erase_refuses_or_selects_like_a_scan(directory: Lake, seed: int) -> Non
     for _ in range(100):
         conditions = [each for _ in range(random.choice([1, 1, 1, 2])) for each in new_conditions(random, known)]
         on_copies = [((COPIES.get(first, first), *rest), test) for (first, *rest), test in conditions]
-        if (selected := erased(spelled(conditions))) is not None:
-            compared += 1
-            assert selected == scanned(spelled(on_copies)), spelled(conditions)
+        if result := erased(spelled(conditions)):
+            selected, unclear = result
+            expected = scanned(spelled(on_copies))
+            compared += not unclear
+            assert selected <= expected, spelled(conditions)
+            assert len(expected - selected) <= unclear, spelled(conditions)
     assert compared > 25

@@ -26,6 +26,8 @@ _EQUAL = ("=", "==")
 _OTHER_SPELLING = re.compile(r"-?\d+\.0+|(?!true|false)(?i:true|false)")
 # A filter compares these as instants, and a table stores microseconds.
 _TIME = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d{1,6})?)?(Z|[+-]\d\d:\d\d)?")
+# JSON has one spelling of such a text, and no number has it.
+_PLAIN_WORD = re.compile(r"(?=.*[a-z]{2})[\w.@+-]+", re.ASCII)
 _INNER_LIST = re.compile(rb"[\[,]\s*\[")
 
 
@@ -76,11 +78,16 @@ class Place(NamedTuple):
 
     # The path for a filter on a row. It begins with the name of a column.
     path: list[str]
-    # The name of the innermost column, as a rule spells it, and its type. For a list, that is the type of its elements.
-    column: str
+    # The names that lead to the innermost column, and its type. For a list, that is the type of its elements.
+    names: list[str]
     type: pa.DataType
     # Whether the path continues inside a value without columns: a map, a `variant` or an undecoded key.
     is_inside_value: bool
+
+    @property
+    def column(self) -> str:
+        """The name of the innermost column, as a rule spells it."""
+        return ".".join(self.names)
 
 
 def parse(filter: str) -> list[Condition]:
@@ -119,7 +126,7 @@ def _place(path: list[str], state: State) -> Place | None:
         type = _element_type(type)
         is_undecoded_key = names == [state.record.key] and type in (pa.string(), pa.binary())
         if is_undecoded_key or isinstance(type, pa.BaseExtensionType):
-            return Place(path, ".".join(names), type, is_inside_value=True)
+            return Place(path, names, type, is_inside_value=True)
         if pa.types.is_map(type):
             is_inside_map = True
             type = type.item_type
@@ -128,7 +135,7 @@ def _place(path: list[str], state: State) -> Place | None:
             type = type[name].type
         else:
             return None
-    return Place(path, ".".join(names), _element_type(type), is_inside_value=is_inside_map)
+    return Place(path, names, _element_type(type), is_inside_value=is_inside_map)
 
 
 def _element_type(type: pa.DataType) -> pa.DataType:
@@ -168,7 +175,8 @@ def as_stored(condition: Condition, place: Place, state: State) -> list[Conditio
 
 
 def _check_spelling(condition: Condition, place: Place, state: State) -> None:
-    if condition.operator == "~" and place.type not in (pa.string(), pa.binary()):
+    is_word_in_variant = isinstance(place.type, pa.BaseExtensionType) and _PLAIN_WORD.fullmatch(condition.operand)
+    if condition.operator == "~" and place.type not in (pa.string(), pa.binary()) and not is_word_in_variant:
         raise MisuseError(f"`~` only searches text, and `{place.column}` has another type", hint="compare it with `=`")
     # No record spells its own timestamp, so a day can be compared with the text of that.
     is_parsed_time = pa.types.is_timestamp(place.type) and place.column != state.record.timestamp

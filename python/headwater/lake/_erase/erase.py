@@ -35,7 +35,10 @@ if TYPE_CHECKING:
     from headwater.lake._erase.matching import Matcher
 
 _SHOWN_RECORDS = 5
-_UNCLEAR_HINT = 'name a part of each: to erase it, use the filter `$ ~ "TEXT"`; to keep it, add `and $ != "TEXT"`'
+_UNCLEAR_HINT = (
+    'name a part of each: to erase it, use the filter `$ ~ "TEXT"` for a raw record, or else `FIELD ~ "TEXT"` or the '
+    'whole path; to keep it, add `and $ != "TEXT"`'
+)
 
 
 @dataclass(frozen=True)
@@ -68,7 +71,7 @@ def erase(
     >>> headwater.lake.erase("orders", "__offset = 0").rows
     1
 
-    It also deletes a row whose raw bytes have the values of the filter. The filter is not stored, so `overwrite`, a
+    It also deletes a row whose raw bytes match the filter as in a scan. The filter is not stored, so `overwrite`, a
     rollback of the table, and records that are not yet exported can bring such rows back.
 
     Args:
@@ -80,7 +83,7 @@ def erase(
             exports have left. Running queries can fail.
 
     Raises:
-        MisuseError: the table does not exist, or lacks a column of the filter, or has raw bytes that may match.
+        MisuseError: the table does not exist, or lacks a column of the filter, or has records that may match.
             In the last case, the rows that clearly match are deleted first. `and $ != "TEXT"` accepts the others.
         StorageError: other writers have replaced the same files 20 times, or a purge cannot list the table's files.
     """
@@ -96,7 +99,7 @@ def erase(
             rows = sum(found.rows.values())
             if found.unclear:
                 raise MisuseError(
-                    f"the rows that match {'would be' if dry_run else 'are'} erased ({rows:,}), but raw records remain "
+                    f"the rows that match {'would be' if dry_run else 'are'} erased ({rows:,}), but records remain "
                     f"({len(found.unclear):,}) that may match the filter: "
                     + ", ".join(map(repr, found.unclear[:_SHOWN_RECORDS])),
                     hint=_UNCLEAR_HINT,
@@ -118,7 +121,7 @@ class _Found(NamedTuple):
     fields: set[tuple[str, ...]]
     # The files to write again. Dropping a field needs all of them.
     files: list[DataFile]
-    # The first bytes of each raw record that may match.
+    # The first bytes of each record that may match.
     unclear: list[bytes]
 
 

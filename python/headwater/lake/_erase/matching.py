@@ -1,7 +1,7 @@
 """Finds the rows that an erasure deletes. Needs pyarrow.
 
     the condition names       typed columns   raw value of a bad row   original value   raw key of a bad row
-    a field with a column     FILTER          SEARCH                   FILTER
+    a field with a column     SEARCH          SEARCH                   FILTER
     a field without one                       SEARCH                   SEARCH
     the whole value, `$`                      FILTER                   FILTER
     the key or its field      FILTER                                                    SEARCH
@@ -25,7 +25,7 @@ from headwater._headwater import FieldFilter, TableRows
 from headwater._sources.names import DECODED, KEY_ERRORS, OPTIONAL_COLUMNS, RAW, VALUE_ERRORS
 from headwater.errors import MisuseError
 from headwater.lake._erase.conditions import Condition, Place, as_stored, check_lists, on_rows, parse, places_of
-from headwater.lake._erase.raw_search import Match, by_filter, by_search
+from headwater.lake._erase.raw_search import Match, by_filter, by_search, in_column
 from headwater.lake._state.reading import Envelope
 from headwater.lake._state.state import State
 
@@ -97,20 +97,24 @@ class Matcher:
         return first.operand if first.is_equality and not any(each.field for each in others) else ""
 
     def without_matches(self, rows: TableRows) -> tuple[TableRows, list[bytes]]:
-        """Returns the rows that stay, and the first raw bytes of each one to report as unclear."""
+        """Returns the rows that stay, and the first bytes of each one to report as unclear."""
         batch = pa.record_batch(rows)
         verdicts = self._verdicts(batch)
         others = batch.filter(pa.array([each != Match.YES for each in verdicts], pa.bool_()))
         unclear = batch.filter(pa.array([each == Match.UNCLEAR for each in verdicts], pa.bool_()))
-        columns = [_as_bytes(unclear, name) for name in self._raw]
+        columns = [*(_as_bytes(unclear, name) for name in self._raw), self._objects(unclear)]
         raws = [next(filter(None, each)) for each in zip(*columns, strict=True)]
         kept = [each.operand.encode() for each in self._conditions if each.excludes_text]
         return TableRows(others), [raw[:_SHOWN_BYTES] for raw in raws if not any(text in raw for text in kept)]
 
+    def _objects(self, batch: pa.RecordBatch) -> list[bytes | None]:
+        """Returns the fields that the filter names, as JSON."""
+        structs = pa.record_batch([batch.select(sorted(self._fields)).to_struct_array()], ["row"])
+        return _as_bytes(structs, "row" if self._fields else None)
+
     def _verdicts(self, batch: pa.RecordBatch) -> list[Match]:
         keys = _as_bytes(batch, self._key)
-        structs = pa.record_batch([batch.select(list(self._fields)).to_struct_array()], ["row"])
-        objects = _as_bytes(structs, "row" if self._fields else None)
+        objects = self._objects(batch)
         verdicts = [Match.YES] * len(batch)
         for condition, places, filters, raw_tests in self._plans:
             for place, text in product(places, keys if condition.is_on_key else objects):
@@ -118,8 +122,19 @@ class Matcher:
             answers = [list(map(Match.of, each.matches(keys, objects))) for each in filters]
             answers += [test(condition.searched, _as_bytes(batch, column)) for column, test in raw_tests.items()]
             found = [max(each) for each in zip([Match.NO] * len(batch), *answers, strict=True)]
+            for place in () if condition.is_on_key else places:
+                found = _with_other_shapes(found, condition.searched, place, objects)
             verdicts = list(map(min, verdicts, map(Match.negated, found) if condition.holds_if_missing else found))
         return verdicts
+
+
+def _with_other_shapes(found: list[Match], condition: Condition, place: Place, rows: list[bytes | None]) -> list[Match]:
+    """Searches the rows that did not match, if the column can have objects or JSON inside a string."""
+    is_text = place.type == pa.string()
+    if not (is_text or pa.types.is_nested(place.type) or isinstance(place.type, pa.BaseExtensionType)):
+        return found
+    searched = [None if is_text and row and b'\\"' not in row else row for row in rows]
+    return [match or in_column(condition, place.names, row) for match, row in zip(found, searched, strict=True)]
 
 
 def _column_filters(condition: Condition, places: list[Place], state: State) -> list[FieldFilter]:

@@ -1,17 +1,15 @@
-"""Tests a condition on raw bytes, also where a filter cannot: in broken JSON, in text, or in another shape.
+"""Finds what a filter cannot judge: broken JSON, text, and a field in another shape.
 
-Only decoded JSON can match: the bytes, JSON inside a string, or the complete beginning of JSON that was cut off. Other
-text is unclear if it has the operand of `=` or `~`, or the field's name for `!= null`. For `<`, `<=`, `>` and `>=`, any
-such text is unclear unless the field was decoded, and so is a match in the field's parent or member. For `id = 7`:
+Only the filter of a scan says yes, also to the complete beginning of JSON that was cut off. The search says unclear if
+a value near the field matches, or if other text has the operand of `=` or `~`, or the field's name for `!= null`. For
+`<`, `<=`, `>` and `>=`, any such text is unclear unless the field was decoded. For `id = 7`:
 
-    [{"ID": "7"}]                 YES        in a list, in any case, quoted or not
-    {"after": {"id": 7}}          YES        in an envelope
-    {"id": {"old": 7}}            YES        inside the value of the field
+    [{"id": "7"}]                 YES        as in a scan
     {"id": 7, "qt                 YES        in the complete beginning
     {"id": 70, "qty": 7}          NO         the value belongs to another field
     {"id": "7 b"}                 NO         the value is only a part of the text
-    {"seller": {"id": 7}}         UNCLEAR    it may be the id of someone else
-    {"id": 8, "ID": 7}            UNCLEAR    the field itself has another value
+    {"id": {"visits": 7}}         UNCLEAR    the value is only inside the field
+    {"seller": {"ID": 7}}         UNCLEAR    it may be the id of someone else
     {"id": 7                      UNCLEAR    the bytes may have been cut in the middle of 70
     error 7 of 9                  UNCLEAR    nothing shows which field it is
 """
@@ -24,14 +22,12 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from enum import IntEnum
-from itertools import compress, dropwhile
 from typing import NamedTuple
 
 from headwater._headwater import FieldFilter
 from headwater.lake._erase.conditions import Condition
 from headwater.lake._rules.contained import folded
 
-_ENVELOPES = ("payload", "after", "before")
 _LITERAL = re.compile(r"true|false|-?(0|[1-9]\d*)(\.\d+)?", re.ASCII)
 # Invalid JSON, a number with too large an exponent, and too many levels.
 _NOT_DECODABLE = (ValueError, ArithmeticError, RecursionError)
@@ -63,15 +59,14 @@ class _Value(NamedTuple):
     path: _Path
     as_json: str
 
-    def is_in(self, field: Sequence[str], if_related: Match = Match.YES) -> Match:
-        """Returns whether it belongs to `field`. That is unclear for a field of the same name in another object."""
-        names = [name.casefold() for name in self.path if name is not None]
+    @property
+    def names(self) -> list[str]:
+        return [name.casefold() for name in self.path if name is not None]
+
+    def is_near(self, field: Sequence[str]) -> bool:
+        """Returns whether it is inside a field of that name in any object, or stands in place of a parent."""
         wanted = [name.casefold() for name in field]
-        for path in (names, list(dropwhile(lambda name: name in _ENVELOPES and name != wanted[0], names))):
-            # A parent also counts, because a row is often bad for having a value in place of an object.
-            if path and path[: len(wanted)] == wanted[: len(path)]:
-                return Match.YES if path == wanted else if_related
-        return Match.UNCLEAR if wanted[-1] in names else Match.NO
+        return wanted[-1] in self.names or any(name in wanted for name in self.names[-1:])
 
 
 def mentions(text: str, word: str, *, as_part: bool = False) -> bool:
@@ -91,32 +86,58 @@ def by_filter(condition: Condition, raws: Sequence[bytes | None]) -> list[Match]
 
 def by_search(condition: Condition, raws: Sequence[bytes | None]) -> list[Match]:
     pairs = zip(by_filter(condition, raws), raws, strict=True)
-    return [match or _search(condition, raw) if raw else match for match, raw in pairs]
+    return [match or _search(condition, raw.decode("utf-8-sig", "replace")) if raw else match for match, raw in pairs]
 
 
-def _search(condition: Condition, raw: bytes) -> Match:
+def _search(condition: Condition, text: str) -> Match:
+    try:
+        _decode(text)
+    except _NOT_DECODABLE:
+        if text.lstrip().startswith(("{", "[")) and any(by_filter(condition, [_complete_beginning(text).encode()])):
+            return Match.YES
+    return _unclear_if_any(condition, _values(text))
+
+
+def in_column(condition: Condition, names: list[str], row: bytes | None) -> Match:
+    """Searches one field in the JSON of a row. It never says yes."""
+    if not row or (condition.operator[0] in "=~" and not mentions(row.decode(), condition.operand, as_part=True)):
+        return Match.NO
+    members = _members(_decode(row.decode()), names)
+    return _unclear_if_any(condition, [value for each in members for value in _flattened(each, tuple(names))])
+
+
+def _members(value: object, names: list[str]) -> list[object]:
+    match value, names:
+        case list(elements), [_, *_]:
+            return [found for each in elements for found in _members(each, names)]
+        case tuple(pairs), [name, *rest]:
+            return _members(dict(pairs).get(name), rest)
+    return [value]
+
+
+def _unclear_if_any(condition: Condition, values: list[_Value]) -> Match:
+    return Match.UNCLEAR if _may_match(condition, values) else Match.NO
+
+
+def _may_match(condition: Condition, values: list[_Value]) -> bool:
     field = (condition.is_on_key and condition.field[1:]) or condition.field
-    values = _values(raw.decode("utf-8-sig", "replace"))
     unknown = [str(_decode(each.as_json)) for each in values if not any(each.path)]
+    near = [each for each in values if each.is_near(field)]
     if condition.is_null_test:
-        named = [each for each in values if field[-1].casefold() in map(str.casefold, filter(None, each.path))]
-        return max([_unclear_if_in(unknown, field[-1]), *(each.is_in(field) for each in named)])
-    is_range = condition.operator[0] in "<>"
+        name = field[-1]
+        return any(name.casefold() in each.names for each in near) or any(mentions(text, name) for text in unknown)
     is_quoted = condition.is_quoted and not (condition.is_equality and _LITERAL.fullmatch(condition.operand))
     # In a list, a filter does not take `true` for plain text.
-    lists = [f"[{each.as_json}]".encode(errors="replace") for each in values]
-    hits = set(compress(values, by_filter(condition._replace(path=["$"], is_quoted=is_quoted), lists)))
-    if found := max((each.is_in(field, Match.UNCLEAR if is_range else Match.YES) for each in hits), default=Match.NO):
-        return Match.UNCLEAR if any(each.path == tuple(field) for each in {*values} - hits) else found
-    if is_range:
-        is_decoded = any(each.is_in(field, Match.NO) == Match.YES for each in values)
-        return Match.UNCLEAR if unknown and not is_decoded else Match.NO
-    keys = [key for each in values if each.is_in(field) for key in each.path[len(field) :] if key and key not in field]
-    return _unclear_if_in(unknown + keys, condition.operand, as_part=condition.operator == "~")
-
-
-def _unclear_if_in(texts: list[str], word: str, *, as_part: bool = False) -> Match:
-    return Match.UNCLEAR if word and any(mentions(text, word, as_part=as_part) for text in texts) else Match.NO
+    lists = [f"[{each.as_json}]".encode(errors="replace") for each in near]
+    if any(by_filter(condition._replace(path=["$"], is_quoted=is_quoted), lists)):
+        return True
+    if condition.operator[0] in "<>":
+        return bool(unknown) and [name.casefold() for name in field] not in (each.names for each in near)
+    keys = [key for each in near for key in each.path[len(field) :] if key and key not in field]
+    as_part = condition.operator == "~"
+    return bool(condition.operand) and any(
+        mentions(each, condition.operand, as_part=as_part) for each in unknown + keys
+    )
 
 
 def _decode(text: str) -> object:
@@ -144,7 +165,7 @@ def _flattened(value: object, path: _Path) -> Iterator[_Value]:
         case Decimal():
             yield _Value(path, str(value))
         case str() | bool() | []:
-            has_json = isinstance(value, str) and '"' in value and ":" in value
+            has_json = isinstance(value, str) and '"' in value and (":" in value or value.startswith("["))
             yield from _values(str(value), (*path, None)) if has_json else ()
             if any(path) or not has_json:
                 yield _Value(path, json.dumps(value, ensure_ascii=False))
