@@ -31,12 +31,9 @@ These modules need no separate import:
 """
 
 import importlib as _importlib
-import typing as _typing
 
 from headwater import _provided  # noqa: F401 (the native module needs it)
-from headwater._clients import at_exit as _at_exit  # noqa: F401 (registers the handler)
-from headwater._headwater import Admin, Broker, Consumer, Producer, Record, ShareConsumer, __version__
-from headwater.errors import HeadwaterError
+from headwater._headwater import __version__
 
 __all__ = [
     "Admin",
@@ -61,8 +58,10 @@ __all__ = [
     "watch_sql",
 ]
 
-# These are imported at their first use, so that a server or a producer does not pay for them.
-if _typing.TYPE_CHECKING:
+# All else is imported at its first use, so that a command, a server or a producer does not pay for it. Even `typing`
+# takes longer to import than a small command takes to run. The annotation keeps editors from skipping the branch.
+TYPE_CHECKING: bool = False
+if TYPE_CHECKING:
     from headwater import aio as aio
     from headwater import connect as connect
     from headwater import copies as copies
@@ -76,16 +75,26 @@ if _typing.TYPE_CHECKING:
     from headwater._copy.run import copy
     from headwater._duckdb.live import watch_sql
     from headwater._duckdb.session import sql
+    from headwater._headwater import Admin, Broker, Consumer, Producer, Record, ShareConsumer
     from headwater._replay import replay
     from headwater._scans.scan import Scan, infer_schema, scan
     from headwater._topic import Topic, Topics
+    from headwater.errors import HeadwaterError
     from headwater.lake._exporter import export
 else:
+    del TYPE_CHECKING
     # In the order in which an unknown name is looked up.
     _MODULES = ("errors", "types", "copies", "lake", "testing", "connect", "streams", "aio")
     _LAZY = {
+        "Admin": "_headwater",
+        "Broker": "_headwater",
         "Cluster": "_cluster.cluster",
+        "Consumer": "_headwater",
+        "HeadwaterError": "errors",
+        "Producer": "_headwater",
+        "Record": "_headwater",
         "Scan": "_scans.scan",
+        "ShareConsumer": "_headwater",
         "Topic": "_topic",
         "TopicPartition": "_clients.types",
         "Topics": "_topic",
@@ -99,6 +108,9 @@ else:
     }
 
     def __getattr__(name):
+        # The native classes need this module too, and cannot import it once the process is out of files or ending.
+        from headwater.errors import HeadwaterError
+
         if name in _MODULES:
             try:
                 return _importlib.import_module(f"headwater.{name}")

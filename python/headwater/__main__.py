@@ -6,7 +6,6 @@ import signal
 import sys
 
 from headwater import _headwater
-from headwater._process import commands
 
 
 def main() -> None:
@@ -14,7 +13,11 @@ def main() -> None:
     # The tool installs its own handlers. Python's would raise KeyboardInterrupt after a clean shutdown.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     outcome = _headwater.run_cli(sys.argv[1:])
-    sys.exit(outcome if isinstance(outcome, int) else commands.run(*outcome))
+    if not isinstance(outcome, int):
+        from headwater._process import commands
+
+        outcome = commands.run(*outcome)
+    sys.exit(outcome)
 
 
 if __name__ == "__main__":

@@ -49,10 +49,26 @@ def test_all_dependencies_are_optional_and_the_extra_all_only_lacks_the_logins()
     assert "headwater" not in {one.name for one in needed}
 
 
-def test_the_command_imports_no_exporter_sql_or_cluster() -> None:
-    """A server that starts from the wheel would keep them in memory."""
-    program = "import sys, headwater.__main__; print(*sys.modules); from headwater import *; headwater.copies.promote"
-    modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
-    assert {f"headwater.{name}" for name in ("lake", "copies", "_scans", "_sources", "_duckdb", "_cluster")}.isdisjoint(
-        modules
-    )
+def new_modules(first: str, then: str) -> set[str]:
+    """Returns the modules that the statements `then` import in a new process, after those of `first`."""
+    program = f"import sys; {first}; known = set(sys.modules); {then}; print(); print(*set(sys.modules) - known)"
+    return set(subprocess.check_output([sys.executable, "-c", program], text=True).splitlines()[-1].split())
+
+
+def test_a_native_command_imports_little_besides_the_native_module() -> None:
+    """Imports would take most of the time of a small command, and a server would keep them in memory."""
+    command = "sys.argv[1:] = ['--version']; sys.exit = id; from headwater.__main__ import main; main()"
+    ours = {"headwater", "headwater.__main__", "headwater._headwater", "headwater._provided"}
+    assert new_modules("import __future__, importlib, signal", command) == ours
+
+
+@pytest.mark.parametrize(
+    ("use", "module"), [("headwater.Admin", "errors"), ("import headwater.aio", "_clients.at_exit")]
+)
+def test_a_client_has_what_cannot_be_imported_later(use: str, module: str) -> None:
+    """An error can occur when no more files can be opened, and a dropped asyncio client closes at the exit."""
+    assert f"headwater.{module}" in new_modules("import headwater", use)
+
+
+def test_a_star_imports_all_public_names() -> None:
+    assert "headwater.lake" in new_modules("import headwater", "from headwater import *; headwater.copies.promote")
