@@ -24,6 +24,7 @@ from headwater.errors import BrokerError, MisuseError, QueryError, StorageError
 from headwater.lake._commits.merge import merge_files
 from headwater.lake._formats.detection import open_existing
 from headwater.lake._formats.locations import table_of_topic
+from headwater.lake._formats.parquet.table import ParquetDirectory
 from headwater.lake._readers import stored_files
 from headwater.lake._tables.file_writer import Encoding
 from pyiceberg.catalog.sql import SqlCatalog
@@ -281,6 +282,22 @@ def test_a_session_without_access_to_files_stays_without(directory: Lake, own_re
     assert headwater.sql(query, directory.target, lake=directory.to).fetchall() == [(1,)]
     with pytest.raises(QueryError, match="Permission"):
         headwater.sql(f"{query}; FROM '{directory.to}/{own_reads[0]}'", directory.target, lake=directory.to)
+
+
+@pytest.mark.parametrize("is_folder", [False, True])
+def test_each_statement_loads_its_table_once(
+    broker: headwater.Broker, topic: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_folder: bool
+) -> None:
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, {"n": 1})
+    table = table_of_topic(str(tmp_path), topic, in_catalog=False)
+    headwater.export(topic, broker, table, progress=False)
+    loads = []
+    refresh = ParquetDirectory.refresh
+    monkeypatch.setattr(ParquetDirectory, "refresh", lambda table: loads.append(refresh(table)))
+    query = f'SELECT n FROM "{topic}";' * 2
+    assert headwater.sql(query, broker, lake=tmp_path if is_folder else table).fetchall() == [(1,)]
+    assert len(loads) == 2
 
 
 def before_execution(monkeypatch: pytest.MonkeyPatch, *actions: Callable[[], object]) -> None:

@@ -60,7 +60,7 @@ def connect(engine: Any, threads: object, *, is_one_query: bool) -> duckdb.DuckD
     else:
         connection = _open(engine, spill)
     weakref.finalize(connection, shutil.rmtree, spill, ignore_errors=True)
-    _configure(engine, connection, threads)
+    _configure(connection, threads)
     return connection
 
 
@@ -72,6 +72,9 @@ def _open(engine: Any, spill: str) -> duckdb.DuckDBPyConnection:
     # A failed search for bounds must not end the transaction of its statement. DuckDB 1.5 needs no setting for that.
     if not engine.__version__.startswith("1."):
         database.execute("SET GLOBAL default_transaction_invalidation_policy = 'SYNTACTIC_ERRORS_DO_NOT_INVALIDATE'")
+    # The bar would be printed to stdout; a cursor starts without it. Jupyter without ipywidgets rejects the setting.
+    with suppress(engine.InvalidInputException):
+        database.execute("SET enable_progress_bar = false")
     return database
 
 
@@ -80,14 +83,11 @@ def _locked(database: duckdb.DuckDBPyConnection) -> duckdb.DuckDBPyConnection:
     return database
 
 
-def _configure(engine: Any, connection: duckdb.DuckDBPyConnection, threads: object) -> None:
+def _configure(connection: duckdb.DuckDBPyConnection, threads: object) -> None:
     connection.execute("SET TimeZone = 'UTC'")
     # Ignore an invalid value here, because the first scan reports it.
     if isinstance(threads, int) and 1 <= threads <= THREADS_MAX:
         connection.execute(f"SET threads = {threads:d}")
-    # The bar would be printed to stdout. Jupyter without ipywidgets has none, and rejects the setting.
-    with suppress(engine.InvalidInputException):
-        connection.execute("SET enable_progress_bar = false")
 
 
 def _take_idle(engine: Any, spill: str) -> duckdb.DuckDBPyConnection | None:

@@ -177,7 +177,7 @@ class Executor:
         self._added[table] = rows.added
         self.has_json |= any(map(has_json, rows.schema))
         stored = rows.local_files()
-        if stored and files.can_read(self._connection, stored, rows.schema.names):
+        if stored and files.can_read(stored, rows.schema.names) and self._views.has_access(stored):
             if self._expects_merges:
                 stored = stored.smallest_first()
             self._files.append(stored)

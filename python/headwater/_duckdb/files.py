@@ -20,18 +20,21 @@ from headwater.lake._readers.selection import EARLIEST, LONG_MAX, NO_END, Bound
 _FILE_INDEX = "file_index"
 
 
-def can_read(connection: duckdb.DuckDBPyConnection, stored: LocalFiles, columns: Iterable[str]) -> bool:
+def can_read(stored: LocalFiles, columns: Iterable[str]) -> bool:
     """Returns whether DuckDB would find these files and columns under their names."""
     paths = [str(file.path) for file in stored.files]
     # DuckDB takes such a path for a pattern.
     if any(re.search(r"[*?\[]", path) or not path.isprintable() for path in paths):
         return False
-    if any(name.lower() in ("", _FILE_INDEX) for name in columns):
-        return False
-    # An earlier statement may have taken away its access to files. The error would end our own transaction.
+    return all(name.lower() not in ("", _FILE_INDEX) for name in columns)
+
+
+def has_access(connection: duckdb.DuckDBPyConnection, stored: LocalFiles) -> bool:
+    """Returns False if a statement has taken away DuckDB's access to these files."""
+    # The error would end our own transaction.
     with connection.cursor() as cursor:
         try:
-            cursor.execute(f"FROM glob({_text(paths[0])})")
+            cursor.execute(f"FROM glob({_text(str(stored.files[0].path))})")
         except duckdb.PermissionException:
             return False
     return True

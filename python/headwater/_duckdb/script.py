@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from functools import cache
 from itertools import pairwise, takewhile
+from typing import Any
 
 from headwater._duckdb.query import PLACEHOLDER, RESULT_DATABASE
 from headwater._process.extras import require
@@ -23,9 +25,15 @@ _ALL_TABLES = f"""
 """
 
 
+@cache
+def _engine() -> Any:
+    """Returns DuckDB. Checking its version takes longer than splitting a statement."""
+    return require("duckdb", "sql")
+
+
 def tokens(text: str) -> list[str]:
     """Returns the tokens of a text, each with the spaces and comments that follow it."""
-    engine = require("duckdb", "sql")
+    engine = _engine()
     data = text.encode()
     starts = [start for start, kind in engine.tokenize(text) if kind != engine.token_type.comment]
     return [data[start:end].decode() for start, end in pairwise([*starts, len(data)])]

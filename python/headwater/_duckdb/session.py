@@ -249,8 +249,9 @@ class Session:
         table = self._scans.get(name)
         own = self.topic_options.get(name, {})
         options = self._options
-        if name in self._lake_of and (location := self._lake_of[name].table_of(name)):
-            own = {**own, "lake": location, "catalog": self._catalog}
+        handle = self._lake_of[name].handle_of(name) if name in self._lake_of else None
+        if handle:
+            own = {**own, "lake": handle.location, "catalog": self._catalog}
         elif self._lakes and table is None:
             warn_of_missing_table(name)
         if has_limit and options.batch_size is None:
@@ -262,7 +263,7 @@ class Session:
         if isinstance(table, Topic):
             # The settings of the query belong to its own cluster.
             table = table._scan(replace(options, config=None))
-        source = source_of(table or open_scan(name, self._shared, replace(options, **own)))
+        source = source_of(table or open_scan(name, self._shared, replace(options, **own), handle))
         source.pin()
         return source
 

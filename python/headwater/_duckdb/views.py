@@ -153,6 +153,10 @@ class Views:
             new = inner - found
         return found
 
+    def has_access(self, stored: LocalFiles) -> bool:
+        """Returns whether DuckDB may read these files. Only an earlier statement can have forbidden that."""
+        return not self._definitions or files.has_access(self.connection, stored)
+
     def register(self, table: str, rows: Any, stored: LocalFiles | None = None) -> None:
         """Makes a table of Arrow rows. The rows of the `stored` files come before them."""
         if not (duckdb1 or stored):

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     import polars
     import pyarrow
 
+    from headwater.lake._readers.lakes import TableHandle
+
 
 class Scan:
     """The rows of a topic, from `headwater.scan`. Also an Arrow stream for `pyarrow.table`, `duckdb` and others.
@@ -324,10 +326,13 @@ def infer_schema(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOpti
     return schema
 
 
-def open_scan(topic: str, cluster: Any, options: ReadOptions) -> Scan:
-    """Returns the scan behind every reader of a topic, except for exports and consumers."""
+def open_scan(topic: str, cluster: Any, options: ReadOptions, handle: TableHandle | None = None) -> Scan:
+    """Returns the scan behind every reader of a topic, except for exports and consumers.
+
+    `handle` is the topic's table in `options.lake`, if the caller has found it and pins the scan at once.
+    """
     cluster = pinned(anchored(cluster), options.storage_options)
-    source = _open(topic, cluster, options)
+    source = _open(topic, cluster, options, handle)
     few_rows = replace(options, batch_size=record_tables.SHOWN_ROWS)
     preview = partial(open_topic, topic, cluster, few_rows) if isinstance(source, TopicSource) else None
     # The `repr` of a broker would open its port.
@@ -343,12 +348,12 @@ def _warn_of_similar_names(fields: TableColumns) -> None:
         )
 
 
-def _open(topic: str, cluster: Any, options: ReadOptions) -> Source:
+def _open(topic: str, cluster: Any, options: ReadOptions, handle: TableHandle | None) -> Source:
     if options.current_state:
         require("pyarrow", "lake")
         from headwater._scans.state import CurrentState
 
-        history = _open(topic, cluster, replace(options, current_state=None, columns=None))
+        history = _open(topic, cluster, replace(options, current_state=None, columns=None), handle)
         return CurrentState(history, options.columns, options)
     if options.lake is not None:
         if options.filter or options.search:
@@ -361,8 +366,11 @@ def _open(topic: str, cluster: Any, options: ReadOptions) -> Source:
         from headwater.lake._readers.lakes import Lake, warn_of_missing_table
         from headwater.lake._readers.table_source import open_table_source
 
-        if table := Lake(options.lake, options.catalog, options.storage_options).table_of(topic):
-            return open_table_source(topic, cluster, replace(options, lake=table))
+        table = (
+            handle.location if handle else Lake(options.lake, options.catalog, options.storage_options).table_of(topic)
+        )
+        if table:
+            return open_table_source(topic, cluster, replace(options, lake=table), handle=handle)
         warn_of_missing_table(topic)
         options = replace(options, lake=None, catalog=None)
     if options.catalog is not None:

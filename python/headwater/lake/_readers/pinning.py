@@ -14,10 +14,11 @@ from headwater._sources.pushdown import intersect, overlap
 from headwater.errors import CorruptRecordError, MisuseError
 from headwater.lake._errors import FileChangedError
 from headwater.lake._readers.checks import Check
+from headwater.lake._readers.lakes import TableHandle
 from headwater.lake._readers.request import Request, resolve
 from headwater.lake._readers.selection import EARLIEST, Selection, non_empty
 from headwater.lake._readers.snapshot import Records, Snapshot, needed_fields
-from headwater.lake._readers.stored_files import StoredFiles, TableHandle
+from headwater.lake._readers.stored_files import StoredFiles
 from headwater.lake._records.bad_records import first_misfit, may_have_misfits
 from headwater.lake._records.engine_text import without_values
 from headwater.lake._records.feed import Feed
@@ -35,17 +36,17 @@ from headwater.lake._tables.table import CONFLICTS_MAX, Table
 _BAD_ROWS_HINT = '`bad_rows="column"` returns null for such values; an export names the ways to store them'
 
 
-def pin_snapshot(plans: Plans, partitions: Sequence[int] | None, check: Check) -> Snapshot:
+def pin_snapshot(plans: Plans, handle: TableHandle, partitions: Sequence[int] | None, check: Check) -> Snapshot:
     """Loads the table and pins its topic. Starts again if records move from the topic to the table meanwhile."""
     for _ in range(CONFLICTS_MAX):
         with suppress(FileChangedError):
-            return _pin_once(plans, partitions, check)
-    return _pin_once(plans, partitions, check)
+            return _pin_once(plans, handle, partitions, check)
+        handle = handle.unloaded()
+    return _pin_once(plans, handle, partitions, check)
 
 
-def _pin_once(plans: Plans, partitions: Sequence[int] | None, check: Check) -> Snapshot:
-    options = plans.options
-    stored = StoredFiles.load(TableHandle(options.lake, options.catalog, options.storage_options))
+def _pin_once(plans: Plans, handle: TableHandle, partitions: Sequence[int] | None, check: Check) -> Snapshot:
+    stored = StoredFiles.load(handle)
     if stored.state.current:
         raise MisuseError(
             f"`lake` needs a table with the history of the topic, but `{stored.table.name}` has its current state",

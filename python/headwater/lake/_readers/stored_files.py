@@ -13,10 +13,8 @@ from __future__ import annotations
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
-from functools import cached_property
 from posixpath import dirname
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import pyarrow as pa
 
@@ -24,30 +22,13 @@ from headwater._headwater import TableColumns
 from headwater._sources.pushdown import overlap
 from headwater.errors import DataLossError
 from headwater.lake._errors import FileChangedError
-from headwater.lake._formats.detection import open_existing
+from headwater.lake._readers.lakes import TableHandle
 from headwater.lake._state.coverage import Flaw
 from headwater.lake._state.partitioning import Folder
 from headwater.lake._state.state import State, select_columns
-from headwater.lake._stores.store import StorageOptions
 from headwater.lake._tables.files import DataFile
 from headwater.lake._tables.stored_rows import read
 from headwater.lake._tables.table import Table, until_no_conflict
-
-
-@dataclass(frozen=True, repr=False)
-class TableHandle:
-    """Loads a table on first use. A pickle only has the arguments, so each process loads it again."""
-
-    location: str
-    catalog: Any
-    storage_options: StorageOptions
-
-    @cached_property
-    def table(self) -> Table:
-        return open_existing(self.location, self.catalog, self.storage_options)[0]
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return TableHandle, (self.location, self.catalog, self.storage_options)
 
 
 class StoredFiles(NamedTuple):
@@ -87,7 +68,7 @@ class StoredFiles(NamedTuple):
 
     def newest(self) -> StoredFiles:
         """Loads the table again."""
-        return StoredFiles.load(replace(self.handle))
+        return StoredFiles.load(self.handle.unloaded())
 
     def check_not_advanced(self) -> None:
         """Raises a `FileChangedError` if an export has advanced since these files were listed."""

@@ -21,6 +21,7 @@ from headwater._sources.pushdown import ALL, Where
 from headwater._sources.source import BATCH_ROWS_MAX, TopicSource
 from headwater.errors import MisuseError
 from headwater.lake._readers.checks import Check, check_history, check_scan
+from headwater.lake._readers.lakes import TableHandle
 from headwater.lake._readers.local_files import LocalFiles, local_files
 from headwater.lake._readers.pinning import pin_snapshot
 from headwater.lake._readers.snapshot import Snapshot, needed_fields
@@ -29,8 +30,13 @@ from headwater.lake._records.inference import ERROR_COLUMNS
 from headwater.lake._records.plans import Plans
 
 
-def open_table_source(topic: str, cluster: Any, options: ReadOptions, check: Check = check_scan) -> TableSource:
-    """Checks the options. The first use of the result pins its rows, and `check` reports what they lack."""
+def open_table_source(
+    topic: str, cluster: Any, options: ReadOptions, check: Check = check_scan, handle: TableHandle | None = None
+) -> TableSource:
+    """Checks the options. The first use of the result pins its rows, and `check` reports what they lack.
+
+    `handle` is that of `options.lake`, if the caller has one.
+    """
     if options.sample is not None:
         raise MisuseError("`sample` has no effect with `lake`", arguments={"sample": None, "lake": None})
     if options.grace is not None:
@@ -41,7 +47,12 @@ def open_table_source(topic: str, cluster: Any, options: ReadOptions, check: Che
     plans = Plans(topic, cluster, shared)
     # Creating a plan checks the remaining options.
     plans.bounds()
-    return TableSource(options, lambda: pin_snapshot(plans, options.partitions, check))
+
+    def pin() -> Snapshot:
+        table = handle or TableHandle(options.lake, options.catalog, options.storage_options)
+        return pin_snapshot(plans, table, options.partitions, check)
+
+    return TableSource(options, pin)
 
 
 def _pinned_source(options: ReadOptions, snapshot: Snapshot, projection: Projection) -> TableSource:
