@@ -82,7 +82,6 @@ if TYPE_CHECKING:
     from headwater.errors import HeadwaterError
     from headwater.lake._exporter import export
 else:
-    del TYPE_CHECKING
     # In the order in which an unknown name is looked up.
     _MODULES = ("errors", "types", "copies", "lake", "testing", "connect", "streams", "aio")
     _LAZY = {
