@@ -174,7 +174,7 @@ def test_hostile_records_neither_run_sql_nor_stop_the_sink(pipeline, sql, broker
 
 
 def test_a_locked_table_is_reported_and_retried(pipeline, pg, monkeypatch):
-    monkeypatch.setattr("headwater.connect._sql.database._LOCK_SECONDS_MAX", 0.05)
+    monkeypatch.setattr("headwater.connect._sql.database.Database.lock_seconds_max", 0.05)
     pg("create table t (n int)")
     pipeline.send((None, {"added": 1}))
     with closing(psycopg2.connect(pg.url)) as reader:

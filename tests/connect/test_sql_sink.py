@@ -520,7 +520,7 @@ def test_a_password_without_a_host_is_not_shown(pipeline):
 
 
 def test_a_wait_for_a_lock_is_reported_and_can_be_stopped(pipeline, sql, monkeypatch):
-    monkeypatch.setattr("headwater.connect._sql.database._LOCK_SECONDS_MAX", 1000)
+    monkeypatch.setattr("headwater.connect._sql.database.Database.lock_seconds_max", 1000)
     monkeypatch.setattr("headwater._runtime.waits.SILENT_SECONDS_MAX", 0.3)
     sql("create table t (id int primary key)")
     pipeline.send(*rows((1, 1)))

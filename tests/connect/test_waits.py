@@ -35,7 +35,7 @@ def test_a_locked_table(pg, check_wait):
 
 
 def test_a_locked_sqlite_file(tmp_path, check_wait, monkeypatch):
-    monkeypatch.setattr("headwater.connect._sql.database._LOCK_SECONDS_MAX", 10_000)
+    monkeypatch.setattr("headwater.connect._sql.database.Database.lock_seconds_max", 10_000)
     with closing(sqlite3.connect(tmp_path / "db")) as other:
         other.execute("begin exclusive")
         check_wait(SqlSource(url=f"sqlite:///{tmp_path}/db", table="t", increasing="id", topic="t"), "may have locked")
@@ -106,6 +106,6 @@ def test_a_source_catches_up_in_one_round(pipeline, starts_after_request):
 def test_a_first_catch_up_reads_its_table_once(pipeline, tmp_path, monkeypatch, starts_after_request):
     with closing(sqlite3.connect(tmp_path / "db")) as database:
         database.executescript("create table t (id integer primary key); insert into t values (1), (2)")
-    monkeypatch.setattr("headwater.connect._sql.database.Sqlite.fingerprints", None)
+    monkeypatch.setattr("headwater.connect._sql.sqlite.Sqlite.fingerprints", None)
     source = SqlSource(url=f"sqlite:///{tmp_path}/db", table="t", increasing="id", topic=pipeline.name, interval=10_000)
     assert connect.Runner({pipeline.name: source}, pipeline.target).catch_up()[pipeline.name].records == 2

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import headwater
 import pytest
-from headwater.connect._sql.database import Sqlite
+from headwater.connect._sql.sqlite import Sqlite
 from packaging.requirements import Requirement
 
 pytestmark = pytest.mark.strict_warnings

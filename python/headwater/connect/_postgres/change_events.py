@@ -13,7 +13,8 @@ from headwater.connect._connector import Context, Message
 from headwater.connect._json import dumps
 from headwater.connect._postgres.pgoutput import Relation, Values
 from headwater.connect._postgres.types import InexactError, logical, look_up, member
-from headwater.connect._sql.database import MARK, Postgres, Row, quote, quote_table
+from headwater.connect._sql.database import MARK, Row, quote, quote_table
+from headwater.connect._sql.postgres import Postgres
 
 _NO_KEY = b"{}"
 _NO_KEY_WITH_SCHEMA = b'{"schema":{"type":"struct","fields":[]},"payload":{}}'

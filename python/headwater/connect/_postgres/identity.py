@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from headwater.connect._connector import START_AGAIN, PipelineError
-from headwater.connect._sql.database import MARK, Postgres, quote_table
+from headwater.connect._sql.database import MARK, quote_table
+from headwater.connect._sql.postgres import Postgres
 from headwater.errors import ConfigError
 
 # Returns the tables whose updates a publication would prevent: the OID, the name of the table or of one of its

@@ -9,7 +9,8 @@ from collections.abc import Iterator, Sequence
 from typing import TypedDict
 
 from headwater.connect._postgres.pgoutput import Relation
-from headwater.connect._sql.database import MARK, Postgres
+from headwater.connect._sql.database import MARK
+from headwater.connect._sql.postgres import Postgres
 
 _WIDER = {("smallint", "integer"), ("smallint", "bigint"), ("integer", "bigint")}
 _TREE = f"""with recursive tree(id, attached) as (select {MARK}::oid, null::text union all

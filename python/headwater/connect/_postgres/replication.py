@@ -19,7 +19,8 @@ from typing import Any
 from headwater.connect._connector import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, START_AGAIN, Batch, Message, PipelineError
 from headwater.connect._postgres import pgoutput
 from headwater.connect._postgres.change_events import Events, Transaction, transaction_at
-from headwater.connect._sql.database import Postgres, quote
+from headwater.connect._sql.database import quote
+from headwater.connect._sql.postgres import Postgres
 
 _OPERATIONS = {b"I": "c", b"U": "u", b"D": "d", b"T": "t"}
 _POLL_SECONDS = 0.2

@@ -37,7 +37,9 @@ from headwater.connect._postgres.identity import check_identity, withdraw_if_har
 from headwater.connect._postgres.layout import breaking_changes, other_changes, read_layout, undone_changes
 from headwater.connect._postgres.pgoutput import Column, Relation, Values
 from headwater.connect._postgres.replication import Stream
-from headwater.connect._sql.database import MARK, DatabaseConnector, Postgres, await_transactions, quote_table
+from headwater.connect._sql.connector import DatabaseConnector
+from headwater.connect._sql.database import MARK, await_transactions, quote_table
+from headwater.connect._sql.postgres import Postgres
 from headwater.errors import ConfigError
 
 SNAPSHOT_COMMIT_SECONDS = 600

@@ -14,7 +14,8 @@ from decimal import Decimal
 from functools import partial
 from typing import Any, NamedTuple
 
-from headwater.connect._sql.database import MARK, Postgres
+from headwater.connect._sql.database import MARK
+from headwater.connect._sql.postgres import Postgres
 
 EPOCH = datetime(1970, 1, 1)
 UNAVAILABLE = "__debezium_unavailable_value"

@@ -23,7 +23,8 @@ from headwater._runtime.waits import waiting
 from headwater.connect._json import loads
 from headwater.connect._sql import fingerprint
 from headwater.connect._sql.clock import TIME_TEXT
-from headwater.connect._sql.database import MARK, Database, Postgres, marks, quote, quote_table
+from headwater.connect._sql.database import MARK, Database, marks, quote, quote_table
+from headwater.connect._sql.postgres import Postgres
 
 ENTRY = "audit"
 # An audit reads the whole table, so a table of a million rows gets one every 100 s. A large row counts as several.

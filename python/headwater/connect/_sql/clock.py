@@ -14,7 +14,8 @@ from datetime import UTC, datetime
 from typing import Any
 from zoneinfo import ZoneInfo
 
-from headwater.connect._sql.database import MARK, Database, Postgres, quote, quote_table
+from headwater.connect._sql.database import MARK, Database, quote, quote_table
+from headwater.connect._sql.postgres import Postgres
 from headwater.errors import ConfigError
 
 # The groups are the separator and the offset.

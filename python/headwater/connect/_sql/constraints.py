@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from headwater.connect._sql.database import MARK, Database, Postgres, quote, quote_table
+from headwater.connect._sql.database import MARK, Database, quote, quote_table
+from headwater.connect._sql.postgres import Postgres
 from headwater.errors import ConfigError
 
 _INSUFFICIENT_PRIVILEGE = "42501"

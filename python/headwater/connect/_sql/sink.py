@@ -30,16 +30,9 @@ from headwater.connect._connector import (
 from headwater.connect._rows import Row, RowSink
 from headwater.connect._sql.batch import Rows, changes_in, where
 from headwater.connect._sql.binary import restore_binary
+from headwater.connect._sql.connector import DatabaseConnector
 from headwater.connect._sql.constraints import act_as_replica, check_foreign_keys, check_unique, unique_hint
-from headwater.connect._sql.database import (
-    BATCH_ROWS_MAX,
-    MARK,
-    POSITIONS,
-    Database,
-    DatabaseConnector,
-    quote,
-    quote_table,
-)
+from headwater.connect._sql.database import BATCH_ROWS_MAX, MARK, POSITIONS, Database, quote, quote_table
 from headwater.connect._sql.key_order import DELETED_KEYS_MAX, KeyOrder, after_truncations, place_of
 from headwater.connect._sql.record_keys import RecordKeys, field_of
 from headwater.connect._sql.state import State, StateStore, beside

@@ -31,11 +31,11 @@ from headwater.connect._connector import (
 from headwater.connect._sql.audit import Audit, digest, without_audit
 from headwater.connect._sql.binary import binary_headers, has_binary
 from headwater.connect._sql.clock import Clock
+from headwater.connect._sql.connector import DatabaseConnector
 from headwater.connect._sql.database import (
     BATCH_ROWS_MAX,
     MARK,
     Database,
-    DatabaseConnector,
     Selected,
     await_transactions,
     marks,

@@ -15,7 +15,8 @@ from headwater.connect._connector import START_AGAIN, BadRecordError, PipelineEr
 from headwater.connect._json import document
 from headwater.connect._rows import Row
 from headwater.connect._sql.batch import Column, Rows, where
-from headwater.connect._sql.database import MARK, Database, Postgres, quote, quote_table
+from headwater.connect._sql.database import MARK, Database, quote, quote_table
+from headwater.connect._sql.postgres import Postgres
 from headwater.connect._sql.repeated_keys import keys_of, last_indexes, merged, runs
 from headwater.connect._sql.state import State
 
