@@ -76,7 +76,7 @@ class Rows(Sequence[Row]):
         for each, value in zip(self._lists, _attributes(row), strict=True):
             each[index] = value
         self._columns.clear()
-        vars(self).pop("names", None)
+        self.names.update(row.fields)
 
     def take(self, indexes: Iterable[int]) -> Rows:
         indexes = list(indexes)
@@ -91,7 +91,7 @@ class Rows(Sequence[Row]):
 
     @cached_property
     def names(self) -> set[str]:
-        """The names of all fields."""
+        """The names of all fields, also in rows that have been replaced."""
         return set(chain.from_iterable(self.fields))
 
     def column(self, name: str) -> Column:

@@ -47,6 +47,14 @@ def check_unique(
             )
 
 
+def judges_rows(database: Database, table: str, key: Sequence[str]) -> bool:
+    """Returns whether the table has a rule, or a unique constraint that an upsert with this key can violate."""
+    folded = set(map(database.fold, key))
+    return database.has_rules(table) or any(
+        not folded.issubset(map(database.fold, columns)) for _, columns, _ in database.unique_constraints(table)
+    )
+
+
 def unique_hint(database: Database) -> str:
     """Returns what to do about a unique constraint besides the key."""
     other = ", or make it `DEFERRABLE` and set `replica = true`" if isinstance(database, Postgres) else ""

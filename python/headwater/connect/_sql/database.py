@@ -9,13 +9,16 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import repeat
+from operator import is_
 from typing import Any, NamedTuple
 
 from headwater._headwater import next_columns
 from headwater._runtime.waits import wait_while
 from headwater.connect._connector import BATCH_BYTES_MAX
 from headwater.connect._json import document, objects
-from headwater.connect._sql.batch import Column, Rows
+from headwater.connect._sql.batch import Column, Rows, where
 
 Row = dict[str, Any]
 
@@ -44,6 +47,18 @@ class Selection(NamedTuple):
 
 
 Selected = Generator[Selection, None, None]
+
+
+@dataclass(eq=False)
+class Statement:
+    """SQL for one row. `Database.field` stands for the fields, in the order of `types`."""
+
+    sql: str
+    types: Mapping[str, str]
+
+
+def rows_by_statement(rows: Rows, statements: Sequence[Statement]) -> dict[Statement, Rows]:
+    return {each: rows.take(where(map(is_, statements, repeat(each)))) for each in dict.fromkeys(statements)}
 
 
 def quote(*names: str) -> str:
@@ -77,8 +92,6 @@ class Database(ABC):
     or_abort = ""
     # Whether the names of columns are the same if they differ only in the case of ASCII letters.
     ignores_case = False
-    # Whether one upsert can change a row several times.
-    repeats_keys = False
     columns_max: int
     # A table with the columns `key` and `value`, for a JSON object as its parameter.
     pairs: str
@@ -106,9 +119,9 @@ class Database(ABC):
     def generated_columns(self, table: str) -> list[str]:
         """Returns the columns that the table computes, and that an insert cannot set."""
 
+    @abstractmethod
     def create(self, table: str, columns: str) -> None:
-        """Creates a table that pipelines share, unless it exists."""
-        self.execute(f"create table if not exists {quote_table(table)} ({columns})")
+        """Creates a table that pipelines share, unless it exists. It must have a primary key."""
 
     @abstractmethod
     def primary_key(self, table: str) -> list[str]:
@@ -124,6 +137,10 @@ class Database(ABC):
     @abstractmethod
     def has_rules(self, table: str) -> bool:
         """Returns whether the table may judge its rows or react to them, as with a `CHECK` or a trigger."""
+
+    def may_exceed_index(self, table: str, rows: Rows) -> bool:
+        """Returns False if the values of all rows are certain to fit into the indexes of the table."""
+        return False
 
     @abstractmethod
     def required_columns(self, table: str) -> dict[str, bool]:
@@ -166,6 +183,18 @@ class Database(ABC):
     @abstractmethod
     def for_texts(self, before: str, columns: Sequence[list[str]], after: str) -> int:
         """Like `for_rows`, for unnamed columns of text."""
+
+    @abstractmethod
+    def for_each(self, rows: Rows, statements: Sequence[Statement]) -> int:
+        """Runs the statement of each row, in their order; returns the changed rows.
+
+        A statement that names one key finds it by index. A join with many keys would follow the table's statistics,
+        and compare every row with every key if they date from a time when the table was empty.
+        """
+
+    @abstractmethod
+    def field(self, index: int) -> str:
+        """Returns SQL for a field in a `Statement`."""
 
     @abstractmethod
     def item(self, array: str, index: int) -> str:

@@ -112,7 +112,7 @@ class KeyOrder:
         self._ours = f"from {quote_table(table)} where pipeline = {MARK}"
 
     def in_order(self, rows: Rows, columns: Sequence[str], state: State, order: Order) -> Rows:
-        """Returns the changes so that the latest of each key is its last, without those that are already outdated.
+        """Returns the changes without those that arrive after a later one of their key.
 
         Stores their places, so call it inside the transaction that writes them.
         """
@@ -162,12 +162,23 @@ class KeyOrder:
                 f"records in the added partitions of `{order.topic}` are not later than all earlier ones; they "
                 "replace the rows from before partitions were added, which other readers of the topic may keep"
             )
-        return order.sequence(keyed, lambda at: keyed["sent_key"][at] or key_at(at)).to_list()
+        sequence = order.sequence(keyed, lambda at: keyed["sent_key"][at] or key_at(at)).to_list()
+        last = {names[at]: at for at in sequence}
+        # Skip a change that arrives after a later one of its batch, just as after a later one that is stored.
+        indexes = []
+        for at, (name, place) in enumerate(zip(names, map(Place, *places.values()), strict=True)):
+            before = stored.get(name, place)
+            end = last.get(name, -1)
+            if at == end or (at < end and (before.partition == place.partition or before < place)):
+                indexes.append(at)
+                stored[name] = place
+        return indexes
 
     def _stored(self, names: list[str]) -> dict[str, Place]:
-        sql = f"select key, place {self._ours} and key in (select key from {self._database.pairs})"
+        # The subquery takes the index for each key. A join would follow the statistics, which may expect one row.
+        sql = f"select key, (select place {self._ours} and key = wanted.key) from {self._database.pairs} as wanted"
         found = self._database.execute(sql, self._pipeline, dumps(dict.fromkeys(names)))
-        texts = dict(found.fetchall())
+        texts = {name: text for name, text in found.fetchall() if text}
         return dict(zip(texts, starmap(Place, loads(f"[{','.join(texts.values())}]")), strict=True))
 
     def _store(self, names: list[str], texts: list[str], *, same_partition: bool) -> bool:

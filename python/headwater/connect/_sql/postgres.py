@@ -7,6 +7,7 @@ from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import closing
 from itertools import chain
 from typing import Any
+from uuid import uuid4
 
 from headwater._headwater import sha256_prefixes
 from headwater._process.extras import require
@@ -23,15 +24,21 @@ from headwater.connect._sql.database import (
     Row,
     Selected,
     Selection,
+    Statement,
     as_document,
     in_columns,
     key_texts,
     quote,
     quote_table,
+    rows_by_statement,
 )
 from headwater.errors import ConfigError
 
 _FETCH_ROWS_MAX = 2000
+# A loop keeps its plans, so it must end before the table has grown much.
+_LOOP_ROWS_MAX = 1000
+# An entry of an index can have about 2,700 bytes, and a character of a value takes up to 4.
+_INDEXED_CHARS_MAX = 500
 _DOCUMENTS = ("json", "jsonb")
 _CONNECTION = {"connect_timeout": 10, "keepalives_idle": 30, "keepalives_interval": 10, "application_name": "headwater"}
 # The text of values must not depend on the settings of the server.
@@ -97,7 +104,9 @@ class Postgres(Database):
         # Without this timeout, a paused runner would keep its locks, and block its successor forever.
         idle = "set local idle_in_transaction_session_timeout = '60s'"
         # Limit the wait for locks, because an `alter table` that waits for one reader blocks all later readers.
-        self.execute(f"begin; {idle}; set local lock_timeout = '{self.lock_seconds_max}s'")
+        locks = f"set local lock_timeout = '{self.lock_seconds_max}s'"
+        # A deferred constraint would only judge the rows at which a batch happens to end.
+        self.execute(f"begin; {idle}; {locks}; set constraints all immediate")
 
     def columns(self, table: str) -> dict[str, str]:
         sql = f"""select attname, format_type(atttypid, atttypmod) from pg_attribute
@@ -111,9 +120,15 @@ class Postgres(Database):
     def has_rules(self, table: str) -> bool:
         sql = f"""select relkind <> 'r' or relchecks > 0 or relhasrules or relrowsecurity
             or exists (select from pg_trigger where tgrelid = c.oid and not tgisinternal)
-            or exists (select from pg_index where indrelid = c.oid and indexprs is not null)
+            or exists (select from pg_index where indrelid = c.oid and coalesce(indexprs, indpred) is not null)
             from pg_class c where oid = to_regclass({MARK})"""
         return bool(self.value(sql, quote_table(table)) or self.generated_columns(table))
+
+    def may_exceed_index(self, table: str, rows: Rows) -> bool:
+        sql = f"""select distinct attname from pg_index join pg_attribute on attrelid = indrelid
+            where indrelid = to_regclass({MARK}) and attnum = any(indkey) and attlen < 0"""
+        names = [name for (name,) in self.execute(sql, quote_table(table))]
+        return sum(max(map(len, rows.texts(name))) for name in names) > _INDEXED_CHARS_MAX
 
     def required_columns(self, table: str) -> dict[str, bool]:
         sql = f"""select attname, atthasdef or attidentity <> '' from pg_attribute
@@ -127,7 +142,7 @@ class Postgres(Database):
         if not self.columns(table):
             # `if not exists` fails if another pipeline creates the table at the same time.
             self.execute(f"select pg_advisory_xact_lock(hashtext('{POSITIONS}'))")
-            super().create(table, columns)
+            self.execute(f"create table if not exists {quote_table(table)} ({columns})")
 
     def primary_key(self, table: str) -> list[str]:
         return self.index_columns(table, "indisprimary")
@@ -195,7 +210,10 @@ class Postgres(Database):
     def _selected(self, texts: list[str], table: str, rest: str, *parameters: Any) -> Generator[list[Any], None, None]:
         """Yields lists of rows with these expressions, which can call a row of the table `t`."""
         sql = f"select {', '.join(texts)} from (select * from {quote_table(table)} {rest}) t"
-        self.execute("begin")
+        # With statistics from when the table was small, each batch would sort all remaining rows instead of following
+        # an index. A view keeps the setting, because it may need sorts of its own.
+        sorts = f"select set_config('enable_sort', 'off', true) from pg_class where oid = to_regclass({MARK})"
+        self.execute(f"begin; {sorts} and relkind <> 'v'", quote_table(table))
         try:
             yield from self._fetches(sql, len(texts), *parameters)
         finally:
@@ -226,10 +244,41 @@ class Postgres(Database):
         self.execute("close selected")
 
     def for_rows(self, before: str, types: Mapping[str, str], rows: Rows, after: str) -> int:
-        selected = ", ".join(f"{quote(name)}::{kind}" for name, kind in types.items())
-        defined = ", ".join(f"{quote(name)} {'text' if kind in _DOCUMENTS else kind}" for name, kind in types.items())
-        query = f"select {selected} from json_to_recordset({MARK}) as r({defined})"
-        return int(self.execute(f"{before} {query} {after}", dumps(_for_postgres(types, rows))).rowcount)
+        return int(self.execute(f"{before} {_query_of(types)} {after}", dumps(_for_postgres(types, rows))).rowcount)
+
+    def for_each(self, rows: Rows, statements: Sequence[Statement]) -> int:
+        parts = (slice(start, start + _LOOP_ROWS_MAX) for start in range(0, len(rows), _LOOP_ROWS_MAX))
+        return sum(self._loop(rows[part], statements[part]) for part in parts)
+
+    def _loop(self, rows: Rows, statements: Sequence[Statement]) -> int:
+        """Runs the statements in a block of PL/pgSQL, which takes one request and plans each of them only once."""
+        parts = rows_by_statement(rows, statements)
+        numbers = {each: number for number, each in enumerate(parts)}
+        cursors = ""
+        cases = ""
+        for each, number in numbers.items():
+            names = ", ".join(f"c{index}" for index in range(len(each.types)))
+            cursors += f"rows{number} no scroll cursor for select * from ({_query_of(each.types)}) as r({names});"
+            cases += f"when {number} then fetch rows{number} into headwater_row; {each.sql};"
+        # No value can contain the random tag, and so end the block early.
+        tag = f"$loop{uuid4().hex}$"
+        # A block returns nothing, so a setting carries the count.
+        sql = f"""do {tag} #variable_conflict use_column
+            declare {cursors} headwater_row record; choice int; changed int := 0;
+            begin
+                {"".join(f"open rows{number};" for number in numbers.values())}
+                foreach choice in array {MARK}::int[] loop
+                    case choice {cases} end case;
+                    changed := changed + found::int;
+                end loop;
+                {"".join(f"close rows{number};" for number in numbers.values())}
+                perform set_config('headwater.changed', changed::text, true);
+            end {tag}; select current_setting('headwater.changed')::int"""
+        values = [dumps(_for_postgres(each.types, part)) for each, part in parts.items()]
+        return int(self.value(sql, *values, f"{{{','.join(str(numbers[each]) for each in statements)}}}"))
+
+    def field(self, index: int) -> str:
+        return f"headwater_row.c{index}"
 
     def for_texts(self, before: str, columns: Sequence[list[str]], after: str) -> int:
         arrays = ", ".join([f"json_array_elements_text({MARK}::json)"] * len(columns))
@@ -259,6 +308,13 @@ class Postgres(Database):
         sql = """select pid, virtualxid from pg_locks join pg_stat_activity using (pid) where locktype = 'virtualxid'
             and datname = current_database() and usesysid is not null and pid <> pg_backend_pid()"""
         return set(self.execute(sql))
+
+
+def _query_of(types: Mapping[str, str]) -> str:
+    """Returns a query whose parameter is the JSON of `_for_postgres`."""
+    selected = ", ".join(f"{quote(name)}::{kind}" for name, kind in types.items())
+    defined = ", ".join(f"{quote(name)} {'text' if kind in _DOCUMENTS else kind}" for name, kind in types.items())
+    return f"select {selected} from json_to_recordset({MARK}) as r({defined})"
 
 
 def _for_postgres(types: Mapping[str, str], rows: Rows) -> list[Row]:

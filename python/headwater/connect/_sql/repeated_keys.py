@@ -1,8 +1,8 @@
-"""Two ways to write a batch in which a key changes several times: merged, or in runs that each fit one statement."""
+"""Merges the changes of each key in a batch into one."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from itertools import compress, count
 
@@ -44,23 +44,3 @@ def _after(earlier: Row | None, row: Row) -> Row:
     unchanged = tuple(name for name in row.unchanged if name in earlier.unchanged)
     types = {**row.types, **{name: earlier.types.get(name, "") for name in row.unchanged}}
     return replace(row, fields=fields, types=types, op=earlier.op, unchanged=unchanged)
-
-
-def runs(changes: Rows, keys: Sequence[object] | None) -> Iterator[Rows]:
-    """Yields consecutive parts: deletions, whole rows, or one update that leaves out values.
-
-    With `keys`, no part has a key twice.
-    """
-    start = 0
-    seen: set[object] = set()
-    ops = changes.ops
-    unchanged = changes.unchanged
-    for at in range(len(changes)):
-        is_other_kind = (ops[at] == "d") != (ops[start] == "d") or unchanged[at] or unchanged[start]
-        if at > start and (is_other_kind or (keys and keys[at] in seen)):
-            yield changes[start:at]
-            start = at
-            seen.clear()
-        if keys:
-            seen.add(keys[at])
-    yield changes[start:] if start else changes

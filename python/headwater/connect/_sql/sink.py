@@ -31,9 +31,16 @@ from headwater.connect._rows import Row, RowSink
 from headwater.connect._sql.batch import Rows, changes_in, where
 from headwater.connect._sql.binary import restore_binary
 from headwater.connect._sql.connector import DatabaseConnector
-from headwater.connect._sql.constraints import act_as_replica, check_foreign_keys, check_unique, unique_hint
+from headwater.connect._sql.constraints import (
+    act_as_replica,
+    check_foreign_keys,
+    check_unique,
+    judges_rows,
+    unique_hint,
+)
 from headwater.connect._sql.database import BATCH_ROWS_MAX, MARK, POSITIONS, Database, quote, quote_table
 from headwater.connect._sql.key_order import DELETED_KEYS_MAX, KeyOrder, after_truncations, place_of
+from headwater.connect._sql.postgres import Postgres
 from headwater.connect._sql.record_keys import RecordKeys, field_of
 from headwater.connect._sql.state import State, StateStore, beside
 from headwater.connect._sql.table import Table, with_nulls
@@ -42,6 +49,8 @@ from headwater.errors import ConfigError
 _KEYS = "headwater_keys"
 # A batch has a value for each of its rows and columns, also where a record lacks the field.
 _CELLS_MAX = 1_000_000
+# For a table of PostgreSQL that gets every change. An upsert passes all versions of its row from the same transaction.
+_CHECKED_ROWS_MAX = 2000
 _NULL_KEY_HINT = (
     "a primary key cannot be null, so set `dead_letters` to skip such records; if a job writes them, use `fill_null` or"
     " `filter` before its `key_by`"
@@ -177,6 +186,8 @@ class SqlSink(DatabaseConnector, RowSink):
             self._order = KeyOrder(database, beside(self.table, _KEYS), context.name)
             columns = [*self._key, *database.columns(self.table)]
             self._record_keys = RecordKeys(database, self.table, state)
+            is_postgres = isinstance(database, Postgres)
+            self._is_checked = is_postgres and self._keeps_table and judges_rows(database, self.table, self._key)
         self._width = len(columns)
         if state.keeps_encodings:
             self._decoder.keep_encodings()
@@ -235,6 +246,8 @@ class SqlSink(DatabaseConnector, RowSink):
         return Parsed(rows.records, rows, list(bad.values()))
 
     def _rows_max(self) -> int:
+        if self._is_checked:
+            return _CHECKED_ROWS_MAX
         return max(BATCH_RECORDS_MAX, _CELLS_MAX // max(self._width, 1))
 
     def _to_prepare(self, rows: Rows, found: set[int]) -> Iterator[int]:
@@ -307,7 +320,10 @@ class SqlSink(DatabaseConnector, RowSink):
         rows = after_truncations(rows, truncations, order)
         truncates = rows.with_op("t") if self.mode == "upsert" else []
         if truncates and partition_count > 1:
-            self._truncate_and_rewind(rows[truncates[-1]], truncations, position)
+            if truncates[0] > 0:
+                # The runner then splits the batch, so that the table still checks the changes before the truncation.
+                raise BadRecordError("a truncation must start its batch")
+            self._truncate_and_rewind(rows[0], truncations, position)
         self._check_key_fields(rows[truncates[-1] + 1 :] if truncates else rows)
         try:
             with self._store.transaction() as state:
@@ -427,7 +443,10 @@ class SqlSink(DatabaseConnector, RowSink):
         self._prepare_transaction(self._database)
         if clears:
             table.clear()
-        changes = self._with_record_types(changes, state)
+        parts = table.parts(self._with_record_types(table, changes, state))
+        return sum(self._write_part(table, part, state, partition_count) for part in parts)
+
+    def _write_part(self, table: Table, changes: Rows, state: State, partition_count: int) -> int:
         table.extend(changes)
         self._add_defaults(table, changes, state)
         bad_rows = {at: self._bad_row(changes[at], misfits) for at, misfits in table.widen(changes).items()}
@@ -512,14 +531,18 @@ class SqlSink(DatabaseConnector, RowSink):
             ends = admin.list_offsets([(self.topic, each.partition) for each in partitions])
         return all(offsets.get(str(at.partition), 0) == end for at, end in ends.items())
 
-    def _with_record_types(self, changes: Rows, state: State) -> Rows:
+    def _with_record_types(self, table: Table, changes: Rows, state: State) -> Rows:
         """Adds the field `__type` once the topic has shown more than one record type."""
         known = state.record_types
         names = {changes.record_types[at] or "" for at in where(changes.record_types) if not changes.ops[at]}
         state.record_types = sorted(names.union(known))[:2]
         if len(state.record_types) < 2:
             return changes
-        if len(known) == 1:
+        if len(known) == 1 and table.is_own() and not state.has_plain_rows:
+            earlier = Rows.of([Row(changes.records[0], {"__type": known[0]}, {"__type": "text"})])
+            table.extend(earlier)
+            table.fill("__type", known[0], earlier)
+        elif len(known) == 1:
             self._warn(f"the new column `__type` is null in earlier rows, whose record type is `{known[0]}`")
         pairs = zip(changes.record_types, changes.fields, strict=True)
         return replace(changes, fields=[{"__type": name} | fields for name, fields in pairs])

@@ -104,6 +104,7 @@ class SqlSource(DatabaseConnector, Source):
     def read(self, context: Context) -> Generator[Batch, None, None]:
         with closing(self._connect()) as database:
             order = self._order(database)
+            column = quote(self.increasing)
             clock = self._clock(database)
             position = context.position.get("rows", {"of": order})
             if position["of"] != order:
@@ -116,7 +117,7 @@ class SqlSource(DatabaseConnector, Source):
             while True:
                 if self.audit and (audited := audit.run(position)):
                     yield Batch(position=audited)
-                if database.first(self.table, order, f"where {quote(self.increasing)} is null"):
+                if database.first(self.table, order, f"where {column} is null order by {column}"):
                     context.warn(f"rows whose `{self.increasing}` is null are not read")
                 ceiling, ahead = self._ceiling(database, clock, position.get("last", [])[:1])
                 if ahead:

@@ -7,10 +7,11 @@ import math
 import re
 import sqlite3
 import time
+from collections import Counter
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from decimal import Decimal
-from itertools import groupby
+from itertools import groupby, islice
 from pathlib import Path
 from typing import Any
 
@@ -26,11 +27,13 @@ from headwater.connect._sql.database import (
     Row,
     Selected,
     Selection,
+    Statement,
     as_document,
     in_columns,
     key_texts,
     quote,
     quote_table,
+    rows_by_statement,
 )
 from headwater.errors import ConfigError
 
@@ -60,7 +63,6 @@ _SURROGATE = re.compile(r"[\udc80-\udcff]")
 class Sqlite(Database):
     or_abort = "or abort"
     ignores_case = True
-    repeats_keys = True
     pairs = f"json_each({MARK})"
 
     def __init__(self, path: Path, create: bool) -> None:
@@ -104,6 +106,10 @@ class Sqlite(Database):
         sql = f"select name from pragma_table_xinfo({MARK}) where hidden > 1"
         return [name for (name,) in self.execute(sql, table)]
 
+    def create(self, table: str, columns: str) -> None:
+        # Such a table is one tree instead of two.
+        self.execute(f"create table if not exists {quote_table(table)} ({columns}) without rowid")
+
     def primary_key(self, table: str) -> list[str]:
         sql = f"select name from pragma_table_info({MARK}) where pk order by pk"
         return [name for (name,) in self.execute(sql, table)]
@@ -136,10 +142,24 @@ class Sqlite(Database):
         self, table: str, order: Sequence[str], rest: str, *parameters: Any, has_audit: bool = False
     ) -> Selected:
         flags = [name for name, kind in self.columns(table).items() if kind.lower() in ("bool", "boolean")]
-        with self._reading(table, order, f"select * from {quote_table(table)} {rest}", parameters) as cursor:
+        sql = f"select * from {quote_table(table)} {self._indexed_by(table, order)} {rest}"
+        with self._reading(table, order, sql, parameters) as cursor:
             names = [column[0] for column in cursor.description]
             for columns in in_columns(cursor):
                 yield _selected_in_sqlite(dict(zip(names, columns, strict=True)), order, flags, has_audit)
+
+    def _indexed_by(self, table: str, order: Sequence[str]) -> str:
+        """Names the index that starts with the most columns of `order`, if there is one.
+
+        SQLite would ignore it, and sort the whole table for each batch, if that was analyzed while it was tiny.
+        """
+        sql = f"""select i.name, c.seqno, c.name from pragma_index_list({MARK}) i join pragma_index_xinfo(i.name) c
+            where not i.partial and c.coll = 'BINARY' and c.seqno < {len(order)} order by i.name, c.seqno"""
+        matched: Counter[str] = Counter()
+        for index, place, column in self.execute(sql, table):
+            if matched[index] == place and column == order[place]:
+                matched[index] += 1
+        return f"indexed by {quote(matched.most_common(1)[0][0])}" if matched else ""
 
     def fingerprints(
         self, table: str, order: Sequence[str], test: str, rest: str, *parameters: Any
@@ -200,6 +220,19 @@ class Sqlite(Database):
             # `where` keeps the parser from reading `on conflict` as part of a join.
             changed += self.connection.executemany(f"{select} from (values {rows}) where true {after}", parts).rowcount
         return changed
+
+    def for_each(self, rows: Rows, statements: Sequence[Statement]) -> int:
+        values = {
+            each: zip(*(_column_for_sqlite(part, name, kind) for name, kind in each.types.items()), strict=True)
+            for each, part in rows_by_statement(rows, statements).items()
+        }
+        return sum(
+            self.connection.executemany(each.sql, islice(values[each], len(list(run)))).rowcount
+            for each, run in groupby(statements)
+        )
+
+    def field(self, index: int) -> str:
+        return f"?{index + 1}"
 
     def item(self, array: str, index: int) -> str:
         return f"json_extract({array}, '$[{index}]')"

@@ -6,8 +6,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from decimal import Decimal
-from functools import reduce
-from itertools import groupby
+from itertools import groupby, pairwise
 from operator import not_
 
 from headwater._headwater import sql_type_of_text, wider_sql_type
@@ -15,9 +14,10 @@ from headwater.connect._connector import START_AGAIN, BadRecordError, PipelineEr
 from headwater.connect._json import document
 from headwater.connect._rows import Row
 from headwater.connect._sql.batch import Column, Rows, where
-from headwater.connect._sql.database import MARK, Database, quote, quote_table
+from headwater.connect._sql.constraints import judges_rows
+from headwater.connect._sql.database import MARK, Database, Statement, quote, quote_table
 from headwater.connect._sql.postgres import Postgres
-from headwater.connect._sql.repeated_keys import keys_of, last_indexes, merged, runs
+from headwater.connect._sql.repeated_keys import keys_of, last_indexes, merged
 from headwater.connect._sql.state import State
 
 _NAME_BYTES_MAX = 63
@@ -33,6 +33,7 @@ _POSSIBLE_TYPES: dict[type, tuple[str, ...]] = {
     str: ("text", "float8", "date", "timestamp", "timestamptz"),
 }
 _REASON_CHARS_MAX = 300
+_LACKS_VALUES = "large values that an event left out were stored as null; use REPLICA IDENTITY FULL"
 _NUMBER = re.compile(r"\s*[+-]?((\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?|0[xXoObB]\w+|\d+_[\d_.]+)\s*", re.ASCII)
 # The digits of a time that follow its microseconds.
 _NANOSECONDS = re.compile(r"(?<=:\d\d\.\d{6})\d+", re.ASCII)
@@ -127,9 +128,31 @@ class Table:
         exists = self._existing or self.types
         return bool(exists and self._database.execute(f"select 1 from {self._name} limit 1").fetchall())
 
+    def is_own(self) -> bool:
+        """Returns whether the pipeline has created the table with all its columns."""
+        return 0 < len(self.created) == len(self._existing)
+
     def clear(self) -> None:
         if self._existing:
             self._database.execute(f"delete from {self._name}")
+
+    def parts(self, rows: Rows) -> list[Rows]:
+        """Splits a batch where `extend` would otherwise change what happens to the rows before a new field.
+
+        These keep the default of a column that the table already has, and cannot be stored without any column.
+        """
+        columns = self._existing.keys() - self._generated
+        new = {name for name in rows.names - self.types.keys() if self._database.fold(name) in columns}
+        starts = set()
+        for at in where(map(not_, map(new.isdisjoint, rows.fields))) if new else ():
+            if not (self._key and rows.ops[at] == "d"):
+                starts.add(at)
+                new.difference_update(rows.fields[at])
+        if len(rows) > 1 and not (self.types or self._key) and all(each is None for each in rows.fields[0].values()):
+            starts.add(1)
+        if starts <= {0}:
+            return [rows]
+        return [rows[start:end] for start, end in pairwise(sorted({0, *starts, len(rows)}))]
 
     def extend(self, rows: Rows) -> None:
         """Creates the table or adds columns. A field without a declared type gets its column with its first value."""
@@ -241,8 +264,7 @@ class Table:
             value = value if isinstance(first.fields[name], bytes | dict | list) else first.fields[name]
         # Keys stay text, because two spellings of one time are different keys in the topic.
         if isinstance(value, str) and value and name not in self._key:
-            kinds = {sql_type_of_text(text) for text in _texts(rows, name) if text}
-            return reduce(lambda one, other: wider_sql_type(one, other) or "text", kinds)
+            return sql_type_of_text(value)
         return _INFERRED.get(type(value), "numeric")
 
     def written(self, changes: Rows) -> Rows:
@@ -379,24 +401,49 @@ class Table:
 
     def apply(self, changes: Rows) -> None:
         """Writes the changes. Skips the earlier ones of a key if the table cannot tell the difference."""
-        if not (self._key and self.types and changes):
-            self._write(changes)
+        if not changes or (self._key and not self.types):
             return
+        if not self.types:
+            raise BadRecordError("the record has no field with a value")
+        if not self._key:
+            self._insert(changes)
+        elif self._needs_each(changes):
+            self._write_each(changes)
+        else:
+            self._write_last(changes)
+
+    def _write_each(self, changes: Rows) -> None:
+        before, after = self._insertion()
+        fields = ", ".join(map(self._database.field, range(len(self.types))))
+        upsert = Statement(f"{before} values ({fields}) {after}", self.types)
+        deletion = self._deletion()
+        statements = [deletion if op == "d" else upsert for op in changes.ops]
+        start = 0
+        for at in where(changes.unchanged):
+            if changes.ops[at] != "d":
+                self._database.for_each(changes[start:at], statements[start:at])
+                start = at + 1 if self._update(changes[at]) else at
+        self._database.for_each(changes[start:], statements[start:])
+
+    def _write_last(self, changes: Rows) -> None:
+        # A deletion that is not the last change still resets the columns that the pipeline does not write.
+        self._delete(changes)
         keys = keys_of(changes, self._key)
-        if self._needs_each(changes):
-            for run in runs(changes, None if self._database.repeats_keys else keys):
-                self._write(run)
-            return
         if len(set(keys)) < len(keys):
             last = last_indexes(keys)
             if any(self._may_fail_to_convert(changes.column(name)) for name in self.types):
                 skipped = changes.take(sorted(set(range(len(keys))).difference(last)))
                 if replaced := self.written(skipped):
                     self._database.convert(self._unquoted, self.types, replaced)
-            # An earlier deletion still resets the columns that the pipeline does not write.
-            self._delete(changes)
             changes = merged(changes, keys, last)
-        self._write(changes)
+        rest = self.written(changes)
+        if updated := {at for at in where(rest.unchanged) if self._update(rest[at])}:
+            rest = rest.take(at for at in range(len(rest)) if at not in updated)
+        if rest:
+            self._insert(rest)
+            if self._delete(changes):
+                # The runner then splits the batch, which applies the two records in their order.
+                raise BadRecordError("a row and a deletion spell the same key differently, like `1.0` and `1`")
 
     def _may_fail_to_convert(self, column: Column) -> bool:
         if isinstance(self._database, Postgres) or not column.classes <= _POSSIBLE_TYPES.keys():
@@ -410,7 +457,7 @@ class Table:
     def _needs_each(self, changes: Rows) -> bool:
         """Returns whether the table may reject one of the changes for more than its types, or react to it."""
         database = self._database
-        if database.has_rules(self._unquoted):
+        if judges_rows(database, self._unquoted, self._key) or database.may_exceed_index(self._unquoted, changes):
             return True
         # An `integer primary key` is the only column that checks its type in an ordinary table of SQLite.
         if not isinstance(database, Postgres) and len(self._key) == 1:
@@ -429,53 +476,48 @@ class Table:
                     return True
         return False
 
-    def _run(self, before: str, names: Iterable[str], rows: Rows, after: str) -> int:
-        types = {name: self.types[name] for name in names}
-        return self._database.for_rows(before, types, rows, after) if rows else 0
+    def _insertion(self) -> tuple[str, str]:
+        """Returns the SQL before and after the rows of an insert or an upsert."""
+        into = f"into {self._name} ({quote(*self.types)}) {self._database.overriding}"
+        if not self._key:
+            return f"insert {into}", ""
+        # The key is left out, because an identity column cannot be assigned.
+        assignments = ", ".join(f"{quote(name)} = excluded.{quote(name)}" for name in self._others())
+        action = f"update set {assignments}" if assignments else "nothing"
+        return f"insert {self._database.or_abort} {into}", f"on conflict ({quote(*self._key)}) do {action}"
+
+    def _insert(self, rows: Rows) -> None:
+        before, after = self._insertion()
+        self._database.for_rows(before, self.types, rows, after)
+        if not self._key and any(rows.unchanged):
+            self._warn(_LACKS_VALUES)
+
+    def _others(self) -> list[str]:
+        return [name for name in self.types if name not in self._key]
+
+    def _for_key(self, action: str, names: Sequence[str] = ()) -> Statement:
+        """Returns a statement for the row with one key. Its fields are `names`, and then the key."""
+        field = self._database.field
+        matches = " and ".join(f"{quote(name)} = {field(at)}" for at, name in enumerate(self._key, len(names)))
+        return Statement(f"{action} where {matches}", {name: self.types[name] for name in (*names, *self._key)})
+
+    def _deletion(self) -> Statement:
+        return self._for_key(f"delete from {self._name}")
 
     def _delete(self, changes: Rows) -> int:
         """Applies only the deletions."""
         rows = changes.take(changes.with_op("d"))
-        return self._run(f"delete from {self._name} where ({quote(*self._key)}) in (", self._key, rows, ")")
+        return self._database.for_each(rows, [self._deletion()] * len(rows))
 
-    def _write(self, changes: Rows) -> None:
-        """Applies the deletions, then the updates that leave out values, and then the other changes."""
-
-        def update(row: Row) -> bool:
-            """Applies an update that leaves out values. Returns False if the table lacks the row."""
-            if row.op in ("c", "r"):
-                return False
-            assignments = self._assignments("event", row.unchanged)
-            if not assignments:
-                return False
-            matches = " and ".join(f"stored.{quote(name)} = event.{quote(name)}" for name in self._key)
-            names = [name for name in self.types if name not in row.unchanged]
-            before = f"update {self._database.or_abort} {self._name} as stored set {assignments} from ("
-            return self._run(before, names, Rows.of([row]), f") as event where {matches}") > 0
-
-        rest = self.written(changes)
-        conflict = ""
-        if not self.types:
-            if changes and not self._key:
-                raise BadRecordError("the record has no field with a value")
-            return
-        if self._key:
-            self._delete(changes)
-            if updated := {at for at in where(rest.unchanged) if update(rest[at])}:
-                rest = rest.take(at for at in range(len(rest)) if at not in updated)
-            assignments = self._assignments("excluded")
-            action = f"update set {assignments}" if assignments else "nothing"
-            conflict = f"on conflict ({quote(*self._key)}) do {action}"
-        or_abort = self._database.or_abort if self._key else ""
-        insert = f"insert {or_abort} into {self._name}"
-        self._run(f"{insert} ({quote(*self.types)}) {self._database.overriding}", self.types, rest, conflict)
-        if self._key and rest and self._delete(changes):
-            # The runner then splits the batch, which applies the two records in their order.
-            raise BadRecordError("a row and a deletion spell the same key differently, like `1.0` and `1`")
-        if any(rest.unchanged):
-            self._warn("large values that an event left out were stored as null; use REPLICA IDENTITY FULL")
-
-    def _assignments(self, origin: str, unchanged: Sequence[str] = ()) -> str:
-        """Leaves out the key, because an identity column cannot be assigned."""
-        origins = {name: "stored" if name in unchanged else origin for name in self.types if name not in self._key}
-        return ", ".join(f"{quote(name)} = {table}.{quote(name)}" for name, table in origins.items())
+    def _update(self, row: Row) -> bool:
+        """Applies an update that leaves out values. Returns False if it must be inserted without them instead."""
+        database = self._database
+        if row.op not in ("c", "r") and self._others():
+            names = [name for name in self._others() if name not in row.unchanged]
+            values = {name: database.field(at) for at, name in enumerate(names)}
+            assignments = ", ".join(f"{quote(name)} = {values.get(name, quote(name))}" for name in self._others())
+            update = self._for_key(f"update {database.or_abort} {self._name} set {assignments}", names)
+            if database.for_each(Rows.of([row]), [update]):
+                return True
+        self._warn(_LACKS_VALUES)
+        return False
