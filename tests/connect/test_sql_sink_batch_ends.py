@@ -103,18 +103,6 @@ def test_a_column_keeps_its_default_until_a_record_has_its_field(pipeline, sql, 
     assert sql("select * from t order by id") == [(1, "own", "own"), (2, None, "own"), (3, None, "x"), (4, None, None)]
 
 
-def test_the_first_value_chooses_the_type(pipeline, pg):
-    send(pipeline, *({"id": at, "day": day} for at, day in enumerate(["", "2026-01-02", "soon", "2026-01-03T04:00"])))
-    assert run(pipeline, pg) == [2]
-    assert pg("select day::text from t order by id") == [(None,), ("2026-01-02 00:00:00",), ("2026-01-03 04:00:00",)]
-
-
-def test_a_record_without_values_is_bad_until_there_is_a_column(pipeline, sql):
-    pipeline.send(*((None, {"n": n}) for n in (None, 1, None)))
-    assert run(pipeline, sql, "append") == [0]
-    assert sql("select count(*), count(n) from t") == [(2, 1)]
-
-
 def test_earlier_rows_get_their_record_type(pipeline, sql):
     schema = {"type": "struct", "fields": [{"field": "id", "type": "int32"}]}
     names = ["Paid", "Paid", "Refunded"]

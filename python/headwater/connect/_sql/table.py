@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from decimal import Decimal
+from functools import reduce
 from itertools import groupby, pairwise
 from operator import not_
 
@@ -137,10 +138,7 @@ class Table:
             self._database.execute(f"delete from {self._name}")
 
     def parts(self, rows: Rows) -> list[Rows]:
-        """Splits a batch where `extend` would otherwise change what happens to the rows before a new field.
-
-        These keep the default of a column that the table already has, and cannot be stored without any column.
-        """
+        """Splits a batch before a new field whose column the table already has, so that earlier rows keep its default."""
         columns = self._existing.keys() - self._generated
         new = {name for name in rows.names - self.types.keys() if self._database.fold(name) in columns}
         starts = set()
@@ -148,8 +146,6 @@ class Table:
             if not (self._key and rows.ops[at] == "d"):
                 starts.add(at)
                 new.difference_update(rows.fields[at])
-        if len(rows) > 1 and not (self.types or self._key) and all(each is None for each in rows.fields[0].values()):
-            starts.add(1)
         if starts <= {0}:
             return [rows]
         return [rows[start:end] for start, end in pairwise(sorted({0, *starts, len(rows)}))]
@@ -264,7 +260,8 @@ class Table:
             value = value if isinstance(first.fields[name], bytes | dict | list) else first.fields[name]
         # Keys stay text, because two spellings of one time are different keys in the topic.
         if isinstance(value, str) and value and name not in self._key:
-            return sql_type_of_text(value)
+            kinds = {sql_type_of_text(text) for text in _texts(rows, name) if text}
+            return reduce(lambda one, other: wider_sql_type(one, other) or "text", kinds)
         return _INFERRED.get(type(value), "numeric")
 
     def written(self, changes: Rows) -> Rows:
