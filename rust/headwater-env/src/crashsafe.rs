@@ -19,6 +19,12 @@ pub const TEMPORARY_SUFFIX: &str = ".tmp";
 /// Writes a temporary file (`path` + [`TEMPORARY_SUFFIX`]), syncs and renames it, and syncs the directory. A left-over
 /// temporary file is overwritten.
 pub fn write_file(disk: &Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    replace_file(disk, path, bytes)?;
+    disk.sync_dir(parent(path))
+}
+
+/// Like [`write_file`], but the new content is only durable after the caller has synced the directory.
+pub fn replace_file(disk: &Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = temporary_path(path);
     let written = disk.open(&temporary, OpenMode::Truncate).and_then(|file| {
         file.write_all_at(bytes, 0)?;
@@ -29,8 +35,7 @@ pub fn write_file(disk: &Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
         disk.remove_file(&temporary).ok();
         return Err(error);
     }
-    disk.rename(&temporary, path)?;
-    disk.sync_dir(parent(path))
+    disk.rename(&temporary, path)
 }
 
 /// Reads the whole content of `path`. Fails with `FileTooLarge` above `size_max` bytes, before allocating.

@@ -15,7 +15,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use headwater_env::crashsafe::{self, TEMPORARY_SUFFIX};
-use headwater_env::{DirEntry, Disk};
+use headwater_env::{DirEntry, Disk, OpenMode};
 use headwater_record::Uuid;
 
 use crate::checkpoint::read_text;
@@ -64,11 +64,20 @@ impl FolderMetadata {
     }
 
     pub(crate) fn write(&self, disk: &Disk, folder: &Path) -> io::Result<()> {
+        crashsafe::write_file(disk, &folder.join(METADATA_FILE), self.text().as_bytes())
+    }
+
+    /// Like [`FolderMetadata::write`], but leaves the sync of the folder to the caller.
+    pub(crate) fn write_new(&self, disk: &Disk, folder: &Path) -> io::Result<()> {
+        crashsafe::replace_file(disk, &folder.join(METADATA_FILE), self.text().as_bytes())
+    }
+
+    fn text(&self) -> String {
         let mut text = format!("version: 0\ntopic_id: {}", self.topic_id);
         if let Some((name, directory_id)) = &self.origin {
             text += &format!("\nheadwater_folder: {name} {directory_id}");
         }
-        crashsafe::write_file(disk, &folder.join(METADATA_FILE), text.as_bytes())
+        text
     }
 
     /// Returns whether this data directory has written the file for this folder.
@@ -102,7 +111,22 @@ impl Contents {
     }
 
     pub(crate) fn has_segments(&self) -> bool {
-        self.own.iter().any(|path| matches!(parse_name(&name_of(path)), Some((_, ".log"))))
+        self.segments().next().is_some()
+    }
+
+    /// Returns whether its only segment, if it has one, is the empty one of a new log.
+    pub(crate) fn is_new(&self, disk: &Disk) -> bool {
+        let is_empty = |path| {
+            disk.open(path, OpenMode::Read).and_then(|file| file.len()).is_ok_and(|length| length == 0)
+        };
+        self.segments().all(|(base_offset, path)| base_offset == 0 && is_empty(path))
+    }
+
+    fn segments(&self) -> impl Iterator<Item = (i64, &PathBuf)> {
+        self.own.iter().filter_map(|path| match parse_name(&name_of(path)) {
+            Some((base_offset, ".log")) => Some((base_offset, path)),
+            _ => None,
+        })
     }
 }
 

@@ -89,6 +89,28 @@ impl Log {
         let is_new_folder = repair::create_folder(&context, folder)?;
         repair::mark_folder(&context, folder, &identity)?;
         finish_interrupted(context.env.disk(), folder).map_err(|error| read_failed(folder, error))?;
+        Log::open_marked(context, folder, identity, config, hints, is_new_folder)
+    }
+
+    /// Creates a log in a folder that was just created. All of it is durable afterwards, except the name of the folder.
+    pub(crate) fn create_in(
+        context: Context,
+        folder: &Path,
+        identity: LogIdentity,
+        config: LogConfig,
+    ) -> Result<Log, OpenError> {
+        repair::mark_new_folder(&context, folder, &identity)?;
+        Log::open_marked(context, folder, identity, config, OpenHints::default(), true).map(|(log, _)| log)
+    }
+
+    fn open_marked(
+        context: Context,
+        folder: &Path,
+        identity: LogIdentity,
+        config: LogConfig,
+        hints: OpenHints,
+        is_new_folder: bool,
+    ) -> Result<(Log, RecoveryReport), OpenError> {
         let mut loaded = load(&context, folder, &config, hints)?;
         repair::apply(&context, &mut loaded, is_new_folder)?;
         let report = std::mem::take(&mut loaded.report);

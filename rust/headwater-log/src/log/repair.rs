@@ -30,6 +30,21 @@ pub(super) fn create_folder(context: &Context, folder: &Path) -> Result<bool, St
     Ok(is_missing)
 }
 
+/// Writes the topic id into an empty folder. It is durable once the folder is synced, together with the first segment.
+pub(super) fn mark_new_folder(
+    context: &Context,
+    folder: &Path,
+    identity: &LogIdentity,
+) -> Result<(), StorageError> {
+    if identity.topic_id.is_zero() {
+        return Ok(());
+    }
+    let directory_id = context.directory.upgrade().map(|directory| directory.id());
+    let written =
+        FolderMetadata::new(identity.topic_id, folder, directory_id).write_new(context.env.disk(), folder);
+    written.map_err(|error| context.write_failed(&folder.join(METADATA_FILE), "write", error))
+}
+
 /// Compares or writes the topic id.
 pub(super) fn mark_folder(context: &Context, folder: &Path, identity: &LogIdentity) -> Result<(), OpenError> {
     let disk = context.env.disk();

@@ -151,7 +151,7 @@ impl Shared {
             Some(metadata) if metadata.topic_id.is_zero() && !contents.has_segments() => true,
             Some(_) => return Err(OpenError::Exists { folder }),
             // A crash during the creation of a log leaves such a folder.
-            None => found == folder && !contents.has_others && !contents.has_segments(),
+            None => found == folder && !contents.has_others && contents.is_new(disk),
         };
         if is_free { Ok(()) } else { Err(OpenError::Foreign { folder: found }) }
     }

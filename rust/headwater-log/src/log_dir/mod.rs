@@ -22,6 +22,7 @@ mod offsets;
 mod read_only;
 mod removal;
 mod scrubbing;
+mod shared_sync;
 mod temporary;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,6 +46,7 @@ pub use temporary::{LIVENESS_MARK, LOCK_FILE, lock_to_keep};
 use tokio::sync::{Notify, watch};
 
 use self::removal::Removal;
+use self::shared_sync::SharedSync;
 use crate::config::{LogConfig, LogIdentity, OpenHints};
 use crate::context::{Context, Counters, Health};
 use crate::descriptors::{DescriptorCache, OPEN_FILES_MAX};
@@ -198,6 +200,8 @@ pub(crate) struct Shared {
     /// closed while there are any.
     unopened: Mutex<BTreeMap<TopicPartition, Option<Damage>>>,
     delayed: Mutex<removal::Delayed>,
+    /// The syncs that make the folders of new logs durable.
+    folder_syncs: SharedSync,
     lock: Mutex<Option<DirLock>>,
     tasks: Mutex<Vec<TaskHandle<()>>>,
     /// How often to check for logs to compact, unless compaction is disabled.
@@ -277,6 +281,7 @@ impl LogDir {
             }),
             unopened: Mutex::default(),
             delayed: Mutex::default(),
+            folder_syncs: SharedSync::default(),
             lock: Mutex::new(Some(lock)),
             tasks: Mutex::new(Vec::new()),
             closing: watch::Sender::new(false),
@@ -411,13 +416,13 @@ impl LogDir {
         shared.forget_offsets(&partition)?;
         shared.journal.discard(&partition, i64::MAX)?;
         shared.journal.discard_unrestored(&partition)?;
-        let opened = Log::open_in(shared.context(), &folder, identity, config, OpenHints::default());
+        let opened = shared.create_in(&folder, identity, config);
         if opened.is_err() {
             // The next attempt must not find an incomplete log. If the removal fails, too, that attempt reports that the
             // log exists.
             let _ = self.delete_log(&partition);
         }
-        let (log, _) = opened?;
+        let log = opened?;
         shared.logs().insert(partition, log.clone());
         Ok(log)
     }
@@ -436,14 +441,16 @@ impl LogDir {
         self.delete_logs(std::slice::from_ref(partition))
     }
 
-    /// Like [`LogDir::delete_log`] for each partition, but writes the checkpoints only once. Blocking.
+    /// Like [`LogDir::delete_log`] for each partition, but syncs the directory and writes the checkpoints only once. Blocking.
     ///
     /// # Errors
     /// The first [`StorageError`]. The other partitions are deleted all the same.
     pub fn delete_logs(&self, partitions: &[TopicPartition]) -> Result<(), StorageError> {
-        let remove = |partition| self.0.remove_folder(partition, Removal::Delete).map(drop);
+        let mut moved = Vec::new();
+        let remove =
+            |partition| self.0.remove_folder(partition, Removal::Delete).map(|path| moved.extend(path));
         let removed = partitions.iter().map(remove).fold(Ok(()), Result::and);
-        removed.and(self.0.note_removals())
+        removed.and(self.0.note_removals(Removal::Delete, moved))
     }
 
     /// Closes the log of an unknown topic, if it is open, and renames its folder to `….<uuid>-stray`. The records are
@@ -457,7 +464,7 @@ impl LogDir {
             log.flush()?;
         }
         let moved = self.0.remove_folder(partition, Removal::SetAside)?;
-        self.0.note_removals().map(|()| moved)
+        self.0.note_removals(Removal::SetAside, Vec::from_iter(moved.clone())).map(|()| moved)
     }
 
     /// Writes all checkpoints, and the indexes and snapshots that shorten the next recovery. Blocking. Also runs
@@ -593,6 +600,27 @@ impl Shared {
         }
         checkpoints.listed.extend(offsets.into_keys());
         updated
+    }
+
+    /// Durably creates a log in an unused folder, or together with its folder.
+    fn create_in(
+        self: &Arc<Self>,
+        folder: &Path,
+        identity: LogIdentity,
+        config: LogConfig,
+    ) -> Result<Log, OpenError> {
+        let context = self.context();
+        let disk = self.env.disk();
+        if disk.exists(folder).map_err(|error| crate::context::read_failed(folder, error))? {
+            let (log, _) = Log::open_in(context.clone(), folder, identity, config, OpenHints::default())?;
+            context.try_sync_dir(&self.directory)?;
+            return Ok(log);
+        }
+        disk.create_dir_all(folder).map_err(|error| context.write_failed(folder, "create", error))?;
+        let change = self.folder_syncs.changed();
+        let log = Log::create_in(context.clone(), folder, identity, config)?;
+        self.folder_syncs.cover(change, || context.try_sync_dir(&self.directory))?;
+        Ok(log)
     }
 
     /// Adds a log that was opened. Its offsets are checkpointed from now on.

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_env::{Disk, crashsafe};
+use headwater_env::Disk;
 use headwater_record::{TopicPartition, Uuid};
 
 use super::{NAME_LENGTH_MAX, Shared};
@@ -45,8 +45,8 @@ impl Removal {
 pub(super) type Delayed = BTreeMap<TopicPartition, Removal>;
 
 impl Shared {
-    /// Closes a log and renames its folder. Returns the new path, or `None` if it was not renamed. Call
-    /// [`Shared::note_removals`] afterwards.
+    /// Closes a log and renames its folder. Returns the new path, or `None` if it was not renamed. The rename
+    /// is durable after [`Shared::note_removals`].
     pub(super) fn remove_folder(
         self: &Arc<Self>,
         partition: &TopicPartition,
@@ -80,9 +80,10 @@ impl Shared {
         }
     }
 
-    /// Takes the removed folders out of the checkpoints. These list every partition, so writing them after each folder
-    /// of a large topic would take minutes.
-    pub(super) fn note_removals(&self) -> Result<(), StorageError> {
+    /// Takes the removed folders out of the checkpoints, after [`Shared::finish_moves`]. These list every partition, so
+    /// writing them after each folder of a large topic would take minutes.
+    pub(super) fn note_removals(&self, removal: Removal, moved: Vec<PathBuf>) -> Result<(), StorageError> {
+        self.finish_moves(removal, moved)?;
         match self.write_checkpoints() {
             // The names are already free, and deleting the files may free the space that the checkpoints need.
             Err(error @ StorageError::Temporary { .. }) => {
@@ -93,13 +94,24 @@ impl Shared {
         }
     }
 
+    /// Makes the new names of these folders durable, and only then starts to delete their files.
+    fn finish_moves(&self, removal: Removal, moved: Vec<PathBuf>) -> Result<(), StorageError> {
+        if !moved.is_empty() {
+            self.own_context().try_sync_dir(&self.directory)?;
+        }
+        for folder in moved.into_iter().filter(|_| removal == Removal::Delete) {
+            self.flusher.pacer.remove_folder(folder);
+        }
+        Ok(())
+    }
+
     /// Renames the folder of a partition if that was delayed.
     pub(super) fn finish_removal(&self, disk: &Disk, partition: &TopicPartition) -> Result<(), StorageError> {
         let mut delayed = self.delayed.lock();
-        if let Some(removal) = delayed.get(partition) {
-            self.move_folder(disk, partition, *removal)?;
+        if let Some(&removal) = delayed.get(partition) {
+            let moved = self.move_folder(disk, partition, removal)?;
             delayed.remove(partition);
-            self.note_removals()?;
+            self.note_removals(removal, Vec::from_iter(moved))?;
         }
         Ok(())
     }
@@ -123,7 +135,8 @@ impl Shared {
     pub(super) fn finish_removals(&self) {
         let disk = self.env.disk().with_patience(Duration::ZERO);
         for (partition, removal) in std::mem::take(&mut *self.delayed.lock()) {
-            if let Err(error) = self.move_folder(&disk, &partition, removal) {
+            let moved = self.move_folder(&disk, &partition, removal);
+            if let Err(error) = moved.and_then(|moved| self.finish_moves(removal, Vec::from_iter(moved))) {
                 tracing::warn!(%error, "cannot remove the folder of a partition, retrying at the next start");
             }
         }
@@ -166,15 +179,11 @@ impl Shared {
             None
         } else {
             let moved = self.directory.join(self.name_of_moved(partition, removal));
-            crashsafe::rename(disk, &folder, &moved)
-                .map_err(|error| context.write_failed(&folder, "rename", error))?;
+            disk.rename(&folder, &moved).map_err(|error| context.write_failed(&folder, "rename", error))?;
             Some(moved)
         };
         self.checkpoints().carried.remove(partition);
         self.unopened.lock().remove(partition);
-        if let (Removal::Delete, Some(moved)) = (removal, &moved) {
-            self.flusher.pacer.remove_folder(moved.clone());
-        }
         Ok(moved)
     }
 

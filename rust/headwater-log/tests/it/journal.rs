@@ -6,7 +6,8 @@ use std::time::Duration;
 use headwater_env::OpenMode;
 use headwater_env::sim::{self, Fault, Operation, SimEnv};
 use headwater_log::{
-    Log, LogConfig, LogDir, LogDirOptions, LogIdentity, OpenDirError, Origin, Placement, StorageError,
+    FoundLog, Log, LogConfig, LogDir, LogDirOptions, LogIdentity, OpenDirError, Origin, Placement,
+    StorageError,
 };
 use headwater_record::TopicPartition;
 
@@ -50,14 +51,41 @@ fn all_partitions_share_one_fsync() {
 }
 
 #[test]
-fn a_new_log_takes_four_syncs() {
+fn a_new_log_takes_three_syncs() {
     sim::run(1, |env| async move {
         let (directory, _) = start(&env).await;
         let syncs = || [Operation::Sync, Operation::SyncDir].map(|one| env.disk().counters().calls(one));
         let [files, folders] = syncs();
         create(&directory, 0);
-        assert_eq!(syncs(), [files + 1, folders + 3]);
+        assert_eq!(syncs(), [files + 1, folders + 2]);
     });
+}
+
+#[test]
+fn a_power_failure_during_a_creation_leaves_a_log_or_an_unused_folder() {
+    let completes = |seed, operation| {
+        sim::run(seed, |env| async move {
+            let (directory, _) = start(&env).await;
+            let identity = || LogIdentity::new("flights", TOPIC_ID, 0);
+            env.disk().crash_at_op(operation);
+            let is_complete = directory.create_log(identity(), small()).is_ok();
+            drop(directory);
+            let env = env.power_cut().await;
+            let directory = LogDir::open(env.into(), "/data".as_ref(), LogDirOptions::new(1)).unwrap();
+            let place = move |found: &FoundLog| match found.topic_id {
+                Some(_) => Placement::Open(identity(), small()),
+                None => Placement::Ignore,
+            };
+            let loaded = directory.load(place).await.unwrap();
+            assert!(loaded.failed.is_empty() && (loaded.logs.len() == 1 || !is_complete));
+            let log = loaded.logs.first().map_or_else(|| create(&directory, 0), |(log, _)| log.clone());
+            assert_eq!(append(&log).unwrap(), 9);
+            is_complete
+        })
+    };
+    for seed in 0..30 {
+        assert!(!completes(seed, 1) && (2..100).any(|operation| completes(seed, operation)));
+    }
 }
 
 #[test]
@@ -68,9 +96,10 @@ fn deleting_many_logs_writes_the_checkpoints_once() {
         let names =
             Vec::from_iter((0..20).map(|index| create(&directory, index).identity().topic_partition()));
         directory.checkpoint().unwrap();
-        let before = env.disk().counters().calls(Operation::Sync);
+        let syncs = || [Operation::Sync, Operation::SyncDir].map(|one| env.disk().counters().calls(one));
+        let [files, folders] = syncs();
         directory.delete_logs(&names[1..]).unwrap();
-        assert_eq!(env.disk().counters().calls(Operation::Sync) - before, 1);
+        assert_eq!(syncs(), [files + 1, folders + 2]);
         drop(directory);
         let (_directory, loaded) = start(&env.power_cut().await).await;
         assert_eq!((loaded.logs.len(), loaded.failed.len()), (1, 0));
