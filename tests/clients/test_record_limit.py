@@ -6,6 +6,7 @@ from dataclasses import dataclass
 import headwater
 import numpy as np
 import pyarrow as pa
+import pydantic
 import pytest
 from headwater import aio
 from headwater.errors import MisuseError
@@ -18,6 +19,13 @@ MESSAGE = r"has more than max.request.size=1048576 bytes\nhint: .*`max_request_s
 class Pair:
     left: object
     right: object
+
+
+class Node(pydantic.BaseModel):
+    text: str = ""
+    children: list["Node"] = []
+    anything: object = None
+    hidden: object = pydantic.Field(None, exclude=True)
 
 
 def doubled(make):
@@ -38,6 +46,9 @@ RECORDS = {
     "converted names": lambda: {"value": {(TEXT,) * 10**6: 1}},
     "lists": lambda: {"value": doubled(lambda *both: list(both))},
     "dataclasses": lambda: {"value": doubled(Pair)},
+    "models": lambda: {"value": Node(children=[Node(text=TEXT)] * 10**5)},
+    "dicts in a model": lambda: {"value": [Node(anything=[{"a": TEXT}] * 10**6)]},
+    "a root model": lambda: {"value": pydantic.RootModel[list[str]]([TEXT] * 10**6)},
     "floats": lambda: {"value": repeated("f")},
     "booleans": lambda: {"value": repeated("?")},
     "empty rows": lambda: {"value": np.zeros((10**12, 0), "?")},
@@ -53,6 +64,12 @@ def test_the_encoder_stops_at_the_limit(broker, name):
     with headwater.Producer(broker) as producer, pytest.raises(MisuseError, match=MESSAGE) as raised:
         producer.produce("large", **RECORDS[name]())
     assert raised.value.code == "MESSAGE_TOO_LARGE"
+
+
+def test_excluded_fields_of_a_model_do_not_count(broker, topic, read_all):
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, Node(text="a", hidden=[TEXT] * 10**6))
+    assert read_all(broker, topic, 1)[0].json() == {"text": "a", "children": [], "anything": None}
 
 
 def test_each_call_has_the_limit(broker):
@@ -72,11 +89,12 @@ def test_each_call_has_the_limit(broker):
 
 
 @pytest.mark.parametrize("value", [TEXT, TEXT.encode()], ids=["text", "bytes"])
-def test_send_arrow_stops_at_a_row_that_repeats_a_value(broker, value):
+@pytest.mark.parametrize("value_format", ["json", "avro"])
+def test_send_arrow_stops_at_a_row_that_repeats_a_value(broker, value, value_format):
     repeats = pa.DictionaryArray.from_arrays(np.zeros(10**5, "int8"), [value])
     table = pa.table({"a": pa.ListArray.from_arrays([0, len(repeats)], repeats)})
     with headwater.Producer(broker) as producer, pytest.raises(MisuseError, match=r"(?s)row 0.*too many for a record"):
-        producer.send_arrow("large", table)
+        producer.send_arrow("large", table, value_format=value_format)
 
 
 @pytest.mark.parametrize("setting", ["max.request.size", "buffer.memory"])

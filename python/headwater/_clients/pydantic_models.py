@@ -1,6 +1,6 @@
-"""Tells the JSON writer how to dump a class of Pydantic, and where it may have decimals or infinities.
+"""Tells the JSON writer how to dump a class of Pydantic, where it may have decimals or infinities, and what makes it long.
 
-Those keep our form unless they have a serializer of their own, which only the core schema of the class shows. The
+Those numbers keep our form unless they have a serializer of their own, which only the core schema of the class shows. The
 writer imports this module when it first meets such a class.
 """
 
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -26,6 +26,7 @@ _INNER = (
     *("fields", "computed_fields", "choices", "steps", "lax_schema", "json_schema", "python_schema"),
 )
 _WITHOUT_NUMBERS = {"str", "int", "bool", "none", "bytes", "date", "time", "datetime", "timedelta", "uuid", "url"}
+_SHORT = _WITHOUT_NUMBERS - {"str", "bytes"} | {"float", "decimal", "enum", "literal"}
 
 
 class Field(NamedTuple):
@@ -40,6 +41,10 @@ class Model(NamedTuple):
     dump: Callable[[Any], bytes]
     # Those that may have a decimal or an infinity without a serializer.
     fields: list[Field]
+    # Those whose values are certainly written as they are, and may be long.
+    sized_fields: Sequence[Field] = ()
+    # Whether a value can occur several times in one field. Otherwise, the JSON is about as large as the object.
+    has_collections: bool = False
     has_extra_fields: bool = False
     # False if the class has chosen a form with `ser_json_inf_nan`.
     keeps_infinity: bool = True
@@ -48,7 +53,10 @@ class Model(NamedTuple):
 def describe(cls: type[Any], fallback: _Fallback) -> Model | None:
     """Returns None unless the class is a model or a dataclass. `fallback` converts what Pydantic cannot write."""
     if issubclass(cls, pydantic.BaseModel):
-        return _with_fields(_dump_of_model(cls, fallback), cls.__pydantic_core_schema__)
+        model = _with_fields(_dump_of_model(cls, fallback), cls.__pydantic_core_schema__)
+        methods = ("model_dump", "model_dump_json")
+        may_hide = any(getattr(cls, name) is not getattr(pydantic.BaseModel, name) for name in methods)
+        return model._replace(sized_fields=(), has_collections=False) if may_hide else model
     if not dataclasses.is_dataclass(cls):
         return None
     # A plain dataclass that derives from one of Pydantic inherits a serializer that lacks its own fields.
@@ -119,23 +127,42 @@ def _with_fields(dump: Callable[[Any], bytes], whole: _Schema) -> Model:
     config = model.get("config", {})
     described = Model(dump, [], keeps_infinity="ser_json_inf_nan" not in config)
     if model.get("root_model"):
+        root = Field("root", None, is_in_dict=True)
         if schemas.has_plain_numbers(model["schema"]):
-            described.fields.append(Field("root", None, is_in_dict=True))
-        return described
+            described.fields.append(root)
+        return _with_sizes(described, schemas, [(root, model["schema"])])
 
     members: _Schema = next((part for part in schemas.parts(model["schema"]) if "fields" in part), {"fields": {}})
     is_model = model["type"] == "model"
     fields = members["fields"] if is_model else {field["name"]: field for field in members["fields"]}
-    for name, field in fields.items():
-        if not field.get("serialization_exclude") and schemas.has_plain_numbers(field):
-            described.fields.append(Field(name, field.get("serialization_alias", name), is_model))
+    written = [
+        (Field(name, field.get("serialization_alias", name), is_model), field)
+        for name, field in fields.items()
+        if not field.get("serialization_exclude")
+    ]
+    described.fields.extend(field for field, schema in written if schemas.has_plain_numbers(schema))
     for field in members.get("computed_fields", ()):
         if schemas.has_plain_numbers(field):
             name = field["property_name"]
             described.fields.append(Field(name, field.get("alias", name), is_in_dict=False))
     has_extra = is_model and config.get("extra_fields_behavior") == "allow"
     extra = members.get("extras_schema", {"type": "any"})
-    return described._replace(has_extra_fields=has_extra and schemas.has_plain_numbers(extra))
+    described = described._replace(has_extra_fields=has_extra and schemas.has_plain_numbers(extra))
+    return _with_sizes(described, schemas, written)
+
+
+def _with_sizes(model: Model, schemas: _Schemas, written: list[tuple[Field, _Schema]]) -> Model:
+    sized = [
+        (field, schema)
+        for field, schema in written
+        if "serialization_exclude_if" not in schema
+        and not any(map(_has_own_serializer, schemas.parts(schema)))
+        and not schemas.has_only(_SHORT, schema)
+    ]
+    has_collections = not all(schemas.has_only(_SHORT | {"str", "bytes"}, schema) for _, schema in sized)
+    return model._replace(
+        sized_fields=[field for field, _ in sized], has_collections=has_collections or model.has_extra_fields
+    )
 
 
 class _Schemas:
@@ -148,6 +175,11 @@ class _Schemas:
         """Returns whether a value may have decimals or floats, and none of them has a serializer."""
         serialized = filter(_has_own_serializer, self.parts(schema))
         return self._may_have_numbers(schema) and not any(map(self._may_have_numbers, serialized))
+
+    def has_only(self, types: set[str], schema: _Schema) -> bool:
+        """Returns whether each value is a single one of these types."""
+        wrappers = {"model-field", "dataclass-field", "default", "nullable", "union"}
+        return all(part["type"] in types | wrappers for part in self.parts(schema))
 
     def parts(self, schema: _Schema) -> Iterator[_Schema]:
         """Yields a schema and those inside it, but not the fields of Pydantic's classes, which describe themselves."""

@@ -37,8 +37,17 @@ pub(super) fn is_text(data_type: &DataType) -> bool {
     }
 }
 
+/// Returns the type to which a dictionary of these values is cast. Views do not copy a value for each of its rows.
+pub(super) fn without_copies(values: &DataType) -> DataType {
+    match values {
+        DataType::Utf8 | DataType::LargeUtf8 => DataType::Utf8View,
+        DataType::Binary | DataType::LargeBinary => DataType::BinaryView,
+        other => other.clone(),
+    }
+}
+
 impl BytesColumn {
-    /// Creates a reader without copying, except that dictionaries and run-end encodings are expanded.
+    /// Creates a reader without copying, except that run-end encodings are expanded.
     pub(super) fn new(array: &ArrayRef) -> Result<Self, ArrowError> {
         Ok(match array.data_type() {
             DataType::Binary => Self::Binary(array.as_binary::<i32>().clone()),
@@ -49,7 +58,7 @@ impl BytesColumn {
             DataType::LargeUtf8 => Self::Large(array.as_string::<i64>().clone().into()),
             DataType::Utf8View => Self::View(array.as_string_view().clone().to_binary_view()),
             DataType::Null => Self::new(&new_null_array(&DataType::Binary, array.len()))?,
-            DataType::Dictionary(_, values) => Self::new(&cast(array, values)?)?,
+            DataType::Dictionary(_, values) => Self::new(&cast(array, &without_copies(values))?)?,
             DataType::RunEndEncoded(_, values) => Self::new(&cast(array, values.data_type())?)?,
             other => return Err(ArrowError::SchemaError(format!("{other} is not a binary or string type"))),
         })

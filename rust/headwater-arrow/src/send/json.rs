@@ -40,6 +40,8 @@ const ROW_BYTES_MIN: usize = 32 << 20;
 pub(crate) struct Json {
     options: EncoderOptions,
     first_error: FirstError,
+    /// The size at which it gives up on a row.
+    pub(super) bytes_max: usize,
 }
 
 impl Json {
@@ -47,7 +49,7 @@ impl Json {
         let first_error = FirstError::default();
         let bytes_max = bytes_max.unwrap_or(usize::MAX).max(ROW_BYTES_MIN);
         let encoders = SparkEncoders { is_strict, bytes_max, first_error: Arc::clone(&first_error) };
-        Self { options: options.with_encoder_factory(Arc::new(encoders)), first_error }
+        Self { options: options.with_encoder_factory(Arc::new(encoders)), first_error, bytes_max }
     }
 
     /// Returns the format of record values, which rejects times that a scan would not read back, and gives up on a row

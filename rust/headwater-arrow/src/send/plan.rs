@@ -135,7 +135,6 @@ pub(super) struct SendPlan {
     /// Whether the keys come from a scan, and no column distinguishes tombstones from values without fields.
     hides_tombstones: bool,
     json: Json,
-    value_bytes_max: Option<usize>,
     format: ValueFormat,
     /// The topic of all rows; empty if a column names it.
     pub(super) only_topic: String,
@@ -210,7 +209,6 @@ impl SendPlan {
             bad_values,
             hides_tombstones,
             json,
-            value_bytes_max: columns.value_bytes_max,
             format,
             only_topic,
         })
@@ -292,7 +290,7 @@ impl SendPlan {
     /// Encodes the values of a batch on any thread. `None` if one of them fails, or needs a request to the registry.
     pub(super) fn encode(&self, batch: &RecordBatch) -> Option<EncodedValues> {
         // Each thread has its own errors.
-        let json = Json::of_records(self.value_bytes_max);
+        let json = Json::of_records(Some(self.json.bytes_max));
         let mut encoded = EncodedValues::default();
         let topics = self
             .topic
@@ -316,7 +314,7 @@ impl SendPlan {
         json: &'a Json,
     ) -> Result<ValueColumn<'a>, ArrowError> {
         let encoded = |field, array| match &self.format {
-            ValueFormat::Avro(registry) => ValueColumn::Avro(registry, array),
+            ValueFormat::Avro(registry) => ValueColumn::Avro(registry, array, json.bytes_max),
             _ => ValueColumn::Json(json.column(field, array)),
         };
         Ok(match &self.value {
@@ -422,7 +420,8 @@ fn names(schema: &Schema) -> Vec<String> {
 enum ValueColumn<'a> {
     Bytes(BytesColumn),
     Json(JsonColumn<'a>),
-    Avro(&'a Schemas, ArrayRef),
+    /// With the size at which it gives up on a row.
+    Avro(&'a Schemas, ArrayRef, usize),
 }
 
 impl ValueColumn<'_> {
@@ -430,8 +429,8 @@ impl ValueColumn<'_> {
         Ok(match self {
             ValueColumn::Bytes(column) => ValueRows::Bytes(column),
             ValueColumn::Json(column) => ValueRows::Json(column.rows()?),
-            ValueColumn::Avro(registry, array) => {
-                ValueRows::Avro(AvroRows::new(registry, array, may_register))
+            ValueColumn::Avro(registry, array, bytes_max) => {
+                ValueRows::Avro(AvroRows::new(registry, array, *bytes_max, may_register))
             }
         })
     }

@@ -98,7 +98,7 @@ fn reusable_type(schema: &Schema, ty: &Type, array: &ArrayRef, path: &str) -> Op
         _ => json!({"type": name}),
     };
     json.as_object_mut()?.extend(schema.properties(ty).clone());
-    let write = encoder(schema, ty, array).ok()?;
+    let write = encoder(schema, ty, array, usize::MAX).ok()?;
     let nulls = array.logical_nulls();
     let mut out = Vec::new();
     let fits = |row| {

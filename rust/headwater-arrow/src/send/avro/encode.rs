@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::formats::avro::{branch_names, logical as avro_logical};
 use crate::formats::avro_values::{Defaults, write_bytes, write_long};
 use crate::formats::logical::Logical;
-use crate::send::bytes::{BytesColumn, has_duplicates, is_bytes, is_text};
+use crate::send::bytes::{BytesColumn, has_duplicates, is_bytes, is_text, without_copies};
 use crate::values::encoding::{DAY, DAYS, nanos_of, uuid_bytes};
 
 /// The maximum number of pairs of a column and a type that are compared. Nested unions multiply them.
@@ -25,16 +25,17 @@ const INEXACT: &str = "the value has more digits than its Avro type holds";
 pub(super) type WriteRow = Box<dyn Fn(usize, &mut Vec<u8>) -> Result<(), String>>;
 type Encoder = Result<WriteRow, String>;
 
-/// Returns the encoder of a column, or why no value of its type fits `ty`.
-pub(super) fn encoder(schema: &Schema, ty: &Type, array: &ArrayRef) -> Encoder {
-    Encoders { schema, defaults: Defaults::new(schema), steps_left: STEPS_MAX }.nullable(ty, array)
+/// Returns the encoder of a column, or why no value of its type fits `ty`. It gives up on a row whose lists or maps exceed
+/// `bytes_max`.
+pub(super) fn encoder(schema: &Schema, ty: &Type, array: &ArrayRef, bytes_max: usize) -> Encoder {
+    Encoders { schema, defaults: Defaults::new(schema), steps_left: STEPS_MAX, bytes_max }.nullable(ty, array)
 }
 
 /// Converts a column to the canonical layout of its type, so that the encoders need to support only that one.
 pub(super) fn plain(array: &ArrayRef) -> Result<ArrayRef, String> {
     use DataType as T;
     let to = match array.data_type() {
-        T::Dictionary(_, values) => T::clone(values),
+        T::Dictionary(_, values) => without_copies(values),
         T::RunEndEncoded(_, values) => values.data_type().clone(),
         T::LargeList(item) | T::FixedSizeList(item, _) | T::ListView(item) | T::LargeListView(item) => {
             T::List(item.clone())
@@ -65,6 +66,7 @@ struct Encoders<'a> {
     schema: &'a Schema,
     defaults: Defaults<'a>,
     steps_left: usize,
+    bytes_max: usize,
 }
 
 impl Encoders<'_> {
@@ -143,7 +145,7 @@ impl Encoders<'_> {
             }
             (Kind::Array(item), _, T::List(_)) => {
                 let lists = array.as_list::<i32>();
-                blocks(lists.offsets().clone(), None, self.nullable(item, lists.values())?)
+                blocks(lists.offsets().clone(), None, self.nullable(item, lists.values())?, self.bytes_max)
             }
             (Kind::Map(item), _, T::Map(..)) if is_text(array.as_map().key_type()) => {
                 let maps = array.as_map();
@@ -151,6 +153,7 @@ impl Encoders<'_> {
                     maps.offsets().clone(),
                     Some(bytes_of(maps.keys())?),
                     self.nullable(item, maps.values())?,
+                    self.bytes_max,
                 )
             }
             (_, None, T::Struct(_)) if let Some(Definition::Record(fields)) = named => {
@@ -370,7 +373,12 @@ fn enums(array: &ArrayRef, symbols: &[String]) -> Encoder {
 }
 
 /// Encodes lists, or maps with these `keys`.
-fn blocks(offsets: OffsetBuffer<i32>, keys: Option<BytesColumn>, write: WriteRow) -> Encoder {
+fn blocks(
+    offsets: OffsetBuffer<i32>,
+    keys: Option<BytesColumn>,
+    write: WriteRow,
+    bytes_max: usize,
+) -> Encoder {
     boxed(move |row, out| {
         let items = offsets[row] as usize..offsets[row + 1] as usize;
         if let Some(keys) = &keys {
@@ -387,6 +395,9 @@ fn blocks(offsets: OffsetBuffer<i32>, keys: Option<BytesColumn>, write: WriteRow
                 write_bytes(keys.get(item).ok_or("a map has a null key")?, out);
             }
             write(item, out)?;
+            if out.len() > bytes_max {
+                return Err(format!("it has over {bytes_max} bytes, too many for a record"));
+            }
         }
         write_long(0, out);
         Ok(())

@@ -28,6 +28,8 @@ pub(super) struct AvroRows<'a> {
     /// Whether requests to the registry are allowed. Otherwise a row that no known version holds is an error.
     may_register: bool,
     array: ArrayRef,
+    /// The size at which it gives up on a row.
+    bytes_max: usize,
     nulls: Option<NullBuffer>,
     /// The subject of the last row, and those of the other topics.
     current: Subject,
@@ -47,7 +49,7 @@ struct Subject {
 
 impl Subject {
     /// Writes a row with the first version that holds it, and returns whether there is one.
-    fn write(&mut self, array: &ArrayRef, row: usize, out: &mut Vec<u8>) -> bool {
+    fn write(&mut self, array: &ArrayRef, bytes_max: usize, row: usize, out: &mut Vec<u8>) -> bool {
         let mut attempt = |(id, write): &(i32, WriteRow)| {
             out.clear();
             out.push(0);
@@ -57,7 +59,7 @@ impl Subject {
         let mut is_written = self.encoders.iter().any(&mut attempt);
         while !is_written && let Some((id, schema)) = self.untried.pop() {
             if let Schema::Avro(schema) = &*schema
-                && let Ok(write) = encode::encoder(schema, &schema.root, array)
+                && let Ok(write) = encode::encoder(schema, &schema.root, array, bytes_max)
             {
                 self.encoders.push((id, write));
                 is_written = self.encoders.last().is_some_and(&mut attempt);
@@ -68,11 +70,12 @@ impl Subject {
 }
 
 impl<'a> AvroRows<'a> {
-    pub(super) fn new(registry: &'a Schemas, array: &ArrayRef, may_register: bool) -> Self {
+    pub(super) fn new(registry: &'a Schemas, array: &ArrayRef, bytes_max: usize, may_register: bool) -> Self {
         Self {
             registry,
             may_register,
             array: array.clone(),
+            bytes_max,
             nulls: array.logical_nulls(),
             current: Subject::default(),
             others: HashMap::new(),
@@ -94,7 +97,7 @@ impl<'a> AvroRows<'a> {
             let last = std::mem::replace(&mut self.current, next);
             self.others.insert(last.topic.clone(), last);
         }
-        if !self.current.write(&self.array, row, &mut self.buffer) {
+        if !self.current.write(&self.array, self.bytes_max, row, &mut self.buffer) {
             self.write_with_new_version(row, &subject())?;
         }
         Ok(Some(&self.buffer))
@@ -108,7 +111,7 @@ impl<'a> AvroRows<'a> {
         let versions = self.registry.refresh(subject)?;
         self.current.encoders = Vec::new();
         self.current.untried = versions.clone();
-        if self.current.write(&self.array, row, &mut self.buffer) {
+        if self.current.write(&self.array, self.bytes_max, row, &mut self.buffer) {
             return Ok(());
         }
         let latest = versions.last().and_then(|(_, schema)| match &**schema {
@@ -116,11 +119,12 @@ impl<'a> AvroRows<'a> {
             _ => None,
         });
         let schema = derive::schema(&self.array, latest).map_err(RowProblem::NoSchema)?;
-        let write = encode::encoder(&schema, &schema.root, &self.array).map_err(RowProblem::NoAvro)?;
+        let write = encode::encoder(&schema, &schema.root, &self.array, self.bytes_max)
+            .map_err(RowProblem::NoAvro)?;
         write(row, &mut Vec::new()).map_err(RowProblem::NoAvro)?;
         let id = self.registry.register(subject, Schema::Avro(schema))?;
         self.current.encoders.insert(0, (id, write));
-        self.current.write(&self.array, row, &mut self.buffer);
+        self.current.write(&self.array, self.bytes_max, row, &mut self.buffer);
         Ok(())
     }
 }

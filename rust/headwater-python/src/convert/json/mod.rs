@@ -6,6 +6,7 @@
 mod arrays;
 mod decode;
 mod kinds;
+mod model_size;
 mod models;
 mod times;
 

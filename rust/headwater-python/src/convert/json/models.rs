@@ -9,7 +9,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyFloat, PyInt, PyList, PyString, PyType};
 
 use super::kinds::Kind;
-use super::{DECIMAL_DIGITS_MAX, DEPTH_MAX, Failure, Writer, decode};
+use super::{DECIMAL_DIGITS_MAX, DEPTH_MAX, Failure, Writer, decode, model_size};
 use crate::convert::size_limit::SizeLimit;
 use crate::provided;
 
@@ -18,15 +18,27 @@ use crate::provided;
 pub(super) struct Model {
     dump: Py<PyAny>,
     fields: Vec<Field>,
-    has_extra_fields: bool,
+    pub(super) sized_fields: Vec<Field>,
+    has_collections: bool,
+    pub(super) has_extra_fields: bool,
     keeps_infinity: bool,
 }
 
 #[derive(FromPyObject)]
-struct Field {
+pub(super) struct Field {
     name: Py<PyString>,
     key: Option<String>,
     is_in_dict: bool,
+}
+
+impl Field {
+    pub(super) fn value_in<'py>(&self, object: &Bound<'py, PyAny>) -> PyResult<Option<Bound<'py, PyAny>>> {
+        if self.is_in_dict {
+            object.getattr(intern!(object.py(), "__dict__"))?.cast_into::<PyDict>()?.get_item(&self.name)
+        } else {
+            object.getattr_opt(&self.name)
+        }
+    }
 }
 
 impl Model {
@@ -131,14 +143,9 @@ impl Search {
     fn fields<'py>(&mut self, object: &Bound<'py, PyAny>, model: &Model) -> Outcome<'py> {
         let py = object.py();
         let mut found = Vec::new();
-        for Field { name, key, is_in_dict } in &model.fields {
-            let value = if *is_in_dict {
-                object.getattr(intern!(py, "__dict__"))?.cast_into::<PyDict>()?.get_item(name)?
-            } else {
-                object.getattr_opt(name)?
-            };
-            let Some(value) = value else { continue };
-            match (key, self.value(&value)?) {
+        for field in &model.fields {
+            let Some(value) = field.value_in(object)? else { continue };
+            match (&field.key, self.value(&value)?) {
                 (None, root) => return Ok(root),
                 (Some(key), Some(inner)) => found.push((key.clone(), inner)),
                 (Some(_), None) => {}
@@ -160,6 +167,9 @@ impl Search {
 impl Writer {
     pub(super) fn model(&mut self, object: &Bound<'_, PyAny>, model: &Model) -> Result<(), Failure> {
         let py = object.py();
+        if model.has_collections {
+            model_size::check(object, model, self.length_max)?;
+        }
         let dumped = model.dump.bind(py).call1((object,)).map_err(|error| explained(py, error))?;
         let json: &[u8] = dumped.extract().map_err(PyErr::from)?;
         match Search::default().model(object, model)? {
