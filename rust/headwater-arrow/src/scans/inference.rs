@@ -5,6 +5,7 @@
 //!                             └─ rows with the current types ──► ReadCache ─► the scan, unless a type widens later
 //! ```
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -23,10 +24,11 @@ use crate::tables::error::DecodeError;
 use crate::tables::inferred::Inferred;
 use crate::tables::inferrer::Inferrer;
 use crate::tables::options::TableOptions;
-use crate::tables::prefilter::Prefilter;
+use crate::tables::prefilter::{FilteredBatch, Prefilter};
 use crate::tables::projection::Projection;
 use crate::tables::selection::{CachedRows, Selection};
 use crate::tables::survey::Survey;
+use crate::types::shape::FieldShapes;
 
 /// Keep up to this many raw bytes in addition to the decoded rows, so that a small topic is never fetched twice.
 const EXTRA_RAW_BYTES_MAX: usize = 16 << 20;
@@ -142,13 +144,15 @@ struct BatchResult {
     survey: Survey,
     /// The batch and the indexes of its candidates for a type change, if there are any.
     candidates: Option<(RecordBatch, Vec<usize>)>,
+    digits: Vec<FieldShapes>,
     decoded: Option<CachedRows>,
 }
 
 /// Decodes pieces, and runs their records through a [`Prefilter`].
 struct InferenceWorker {
     decoder: Decoder,
-    prefilter: Prefilter,
+    /// Created by the thread that runs the first piece.
+    prefilter: LazyCell<Prefilter, Box<dyn FnOnce() -> Prefilter + Send>>,
     selection: Option<Arc<Selection>>,
     end_offsets: Arc<BTreeMap<i32, i64>>,
 }
@@ -183,7 +187,8 @@ impl InferenceWorker {
         };
         let candidates = (!filtered.candidates.is_empty()).then_some((batch, filtered.candidates));
         let survey = self.decoder.survey();
-        Ok(Some(BatchResult { rows, first_tombstone: filtered.first_tombstone, survey, candidates, decoded }))
+        let FilteredBatch { first_tombstone, digits, .. } = filtered;
+        Ok(Some(BatchResult { rows, first_tombstone, survey, candidates, digits, decoded }))
     }
 }
 
@@ -277,9 +282,13 @@ impl Pass<'_, '_> {
         let rows = if selection.is_some() { plan.limits.rows } else { BatchLimits::default().rows };
         let limits = BatchLimits { rows: rows.min(self.scan.sample.unwrap_or(rows)), ..plan.limits };
         let decoder = plan.decoder(Projection::viewing(&self.inferrer.columns(), records), limits);
+        let create = self.inferrer.prefilter(selection.clone());
+        // A sample can end within a batch.
+        let is_sample = self.scan.sample.is_some();
+        let create = move || if is_sample { create().naming_longer_numbers() } else { create() };
         InferenceWorker {
             decoder: decoder.surveying(Survey::new(self.scan.table.record)),
-            prefilter: self.inferrer.prefilter(selection.as_ref()),
+            prefilter: LazyCell::new(Box::new(create)),
             selection,
             end_offsets: self.end_offsets.clone(),
         }
@@ -300,6 +309,7 @@ impl Pass<'_, '_> {
                 self.inferrer.add_rows(examples, 0..examples.num_rows())?;
                 self.are_workers_stale = true;
             }
+            self.inferrer.add_digits(summary.digits.to_vec());
         }
         Ok(())
     }
@@ -354,9 +364,17 @@ impl Pass<'_, '_> {
     }
 
     /// Adds the records of a batch. Returns its decoded rows, if they match the current types.
-    fn add(
+    fn add(&mut self, mut result: BatchResult) -> Result<Option<CachedRows>, DecodeError> {
+        let digits = std::mem::take(&mut result.digits);
+        let decoded = self.add_records(result)?;
+        self.summary.add_digits(self.partitions_begun - 1, &digits);
+        self.inferrer.add_digits(digits);
+        Ok(decoded)
+    }
+
+    fn add_records(
         &mut self,
-        BatchResult { rows, first_tombstone, survey, candidates, decoded }: BatchResult,
+        BatchResult { rows, first_tombstone, survey, candidates, decoded, .. }: BatchResult,
     ) -> Result<Option<CachedRows>, DecodeError> {
         let count = rows.min(self.records_left);
         self.records_left -= count;

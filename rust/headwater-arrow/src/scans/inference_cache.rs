@@ -1,8 +1,9 @@
 //! Caches a summary of each inference, so that the next inference of a topic only reads the new records.
 //!
-//! The cache stores no schemas. It stores *examples*: the few records that changed the schema or were bad. The next
-//! inference replays the examples of each partition before its new records. So it gets exactly the result of a full
-//! read: the same order of fields, and the versions that the schema registry has now.
+//! The cache stores no schemas. It stores *examples*: the few records that changed the schema or were bad, and
+//! the digits that numbers have gained in the others. The next inference replays those of each partition before its new
+//! records. So it gets exactly the result of a full read: the same order of fields, and the versions that the schema
+//! registry has now.
 //!
 //! An entry is only valid if the topic still has all its records: the partitions start at the same offsets, their last
 //! known records are unchanged, and the topic is not compacted.
@@ -28,12 +29,15 @@ use crate::tables::BadRows;
 use crate::tables::options::{FieldSource, TableOptions};
 use crate::tables::survey::{RecordOptions, Survey};
 use crate::types::partial::PartialSchema;
+use crate::types::shape::FieldShapes;
 use crate::values::limit::DecodeLimit;
 
 /// The number of inferences that are remembered.
 const ENTRIES_MAX: usize = 16;
 /// The memory limit for the examples of one entry.
 const EXAMPLE_BYTES_MAX: usize = 2 << 20;
+/// About the memory for the digits of one field.
+const DIGITS_BYTES: usize = 160;
 /// Smaller topics are not cached, because reading them again is as fast as validating an entry.
 const TOPIC_BYTES_MIN: usize = 1 << 20;
 
@@ -91,6 +95,8 @@ pub(super) struct PartitionSummary {
     pub(super) has_tombstones: bool,
     /// The records that changed the schema or were bad, with only the columns that inference reads.
     pub(super) examples: Vec<RecordBatch>,
+    /// For each part, the numbers that have more digits in the other records.
+    pub(super) digits: [FieldShapes; 2],
 }
 
 impl Summary {
@@ -103,6 +109,7 @@ impl Summary {
             records: 0,
             has_tombstones: false,
             examples: Vec::new(),
+            digits: Default::default(),
         });
         Summary {
             partitions: partitions.collect(),
@@ -138,6 +145,18 @@ impl Summary {
         self.is_complete = self.example_bytes <= EXAMPLE_BYTES_MAX;
         self.partitions[index].examples.push(examples);
         Ok(())
+    }
+
+    /// Adds the digits of a batch to the partition at `index`.
+    pub(super) fn add_digits(&mut self, index: usize, digits: &[FieldShapes]) {
+        for (known, new) in self.partitions[index].digits.iter_mut().zip(digits) {
+            if self.is_complete && !new.0.is_empty() {
+                let before = known.count();
+                known.merge(new.clone());
+                self.example_bytes += known.count().saturating_sub(before) * DIGITS_BYTES;
+                self.is_complete = self.example_bytes <= EXAMPLE_BYTES_MAX;
+            }
+        }
     }
 
     /// Returns whether `extent` begins with the records of this summary, in each partition.

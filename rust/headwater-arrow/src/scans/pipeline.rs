@@ -97,7 +97,8 @@ impl<W: Worker> Pipeline<W> {
     /// Gives further pieces to new workers. The results of the old ones stay valid.
     pub(super) fn replace_workers(&mut self) {
         self.generation += 1;
-        self.idle.clear();
+        let old = std::mem::take(&mut self.idle);
+        self.discard(old);
     }
 
     /// Replaces the workers, and drops their results for the pieces that were read ahead.
@@ -142,8 +143,17 @@ impl<W: Worker> Pipeline<W> {
         // A worker that has given up may be in the middle of a piece, so it is not reused.
         if output.is_some() && generation == self.generation {
             self.idle.push(worker);
+        } else {
+            self.discard(vec![worker]);
         }
         Ok(Some((step?, output)))
+    }
+
+    /// Frees workers on the pool, because those of a wide table have many small parts.
+    fn discard(&self, workers: Vec<W>) {
+        if !workers.is_empty() {
+            self.handle.spawn(move || drop(workers));
+        }
     }
 
     fn start_tasks(&mut self, fork: &dyn Fn() -> W) {

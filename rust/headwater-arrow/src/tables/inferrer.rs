@@ -6,6 +6,7 @@
 //!
 //! Most records do not change the schema. A [`Prefilter`] removes those, so only the candidates come here.
 
+use std::cell::OnceCell;
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
@@ -29,7 +30,7 @@ use crate::formats::writer::{Content, Writer};
 use crate::types::comparison::Comparison;
 use crate::types::header;
 use crate::types::maps::find_maps;
-use crate::types::shape::{FieldShapes, Shape, ShapeReadState};
+use crate::types::shape::{FIELDS_MAX, FieldShapes, Shape, ShapeReadState};
 use crate::values::datum::Datum;
 use crate::values::json::Json;
 use crate::values::limit::DecodeLimit;
@@ -43,6 +44,8 @@ pub(crate) struct Inferrer<'a> {
     part_readers: Vec<PartReader>,
     uses_registry: bool,
     decoding: Decoding,
+    /// A copy of `inferred` for new prefilters, until its shapes change.
+    copy: OnceCell<Arc<Inferred>>,
 }
 
 /// The state for inferring either the keys or the values.
@@ -57,6 +60,8 @@ struct PartReader {
     /// earlier polls must stay, and a user who sets `bad_rows` has said what to do.
     widens_to_text: bool,
     limit: DecodeLimit,
+    /// How many fields of JSON can be added before they must be counted again.
+    fields_left: usize,
 }
 
 /// The effect of one key or value on the result.
@@ -112,9 +117,16 @@ impl<'a> Inferrer<'a> {
                 comparison: Comparison::default(),
                 widens_to_text,
                 limit,
+                fields_left: 0,
             });
         }
-        Ok(Inferrer { inferred, part_readers, uses_registry: decoding.uses_registry(), decoding })
+        Ok(Inferrer {
+            inferred,
+            part_readers,
+            uses_registry: decoding.uses_registry(),
+            decoding,
+            copy: OnceCell::new(),
+        })
     }
 
     /// Returns the columns that the batches must begin with.
@@ -139,28 +151,38 @@ impl<'a> Inferrer<'a> {
         self.inferred.published.is_some()
     }
 
-    /// Returns a prefilter with a copy of the current shapes. It also decodes the fields in `selection`.
-    pub(crate) fn prefilter(&self, selection: Option<&Arc<Selection>>) -> Prefilter {
-        let needs_actions = selection.is_some_and(|selection| {
+    /// Returns a function that creates a prefilter with the current shapes, which also decodes the fields in `selection`.
+    /// With many fields that takes long, so it can run on another thread.
+    pub(crate) fn prefilter(
+        &self,
+        selection: Option<Arc<Selection>>,
+    ) -> impl FnOnce() -> Prefilter + Send + use<> {
+        let needs_actions = selection.as_ref().is_some_and(|selection| {
             selection.records.iter().any(|(source, _)| *source == ColumnSource::Action)
         });
-        let filter = |part_reader: &PartReader| {
-            let selection = selection.filter(|_| part_reader.part == Part::Value);
-            PartFilter::new(
-                part_reader.part,
-                &part_reader.reader,
-                &part_reader.resolver,
-                self.inferred,
-                selection,
-                needs_actions,
-                &self.decoding,
-            )
-        };
-        Prefilter::new(
-            self.part_readers.iter().map(filter).collect(),
-            self.uses_registry,
-            self.inferred.has_untyped,
-        )
+        let forks = Vec::from_iter(
+            self.part_readers.iter().map(|own| (own.part, own.reader.fork(), own.resolver.fork())),
+        );
+        let inferred = self.copy.get_or_init(|| Arc::new(self.inferred.clone())).clone();
+        let decoding = self.decoding.clone();
+        let uses_registry = self.uses_registry;
+        move || {
+            let filter = |(part, reader, resolver)| {
+                let selection = selection.as_ref().filter(|_| part == Part::Value);
+                PartFilter::new(part, reader, resolver, &inferred, selection, needs_actions, &decoding)
+            };
+            Prefilter::new(forks.into_iter().map(filter).collect(), uses_registry, inferred.has_untyped)
+        }
+    }
+
+    /// Adds the [digits](super::prefilter::FilteredBatch::digits) of a batch, after its candidates. They bring no field.
+    pub(crate) fn add_digits(&mut self, digits: Vec<FieldShapes>) {
+        for (part_reader, fields) in
+            self.part_readers.iter().zip(digits).filter(|(_, fields)| !fields.0.is_empty())
+        {
+            self.inferred.of(part_reader.part).merge(fields);
+            self.copy.take();
+        }
     }
 
     /// Adds these rows of a batch, without counting them. Returns those that may have changed the result.
@@ -177,8 +199,8 @@ impl<'a> Inferrer<'a> {
             let mut is_new = false;
             let mut is_bad = false;
             for (index, part_reader) in self.part_readers.iter_mut().enumerate() {
-                let Some((bytes, header)) = input.get(index, part_reader.part, row) else { continue };
-                match self.inferred.add(part_reader, bytes, header)? {
+                let Some((followed, header)) = input.get(index, part_reader.part, row) else { continue };
+                match self.inferred.add(part_reader, followed.bytes, header)? {
                     Effect::Unchanged => {}
                     Effect::Changed => is_new = true,
                     Effect::Bad(note) => {
@@ -193,10 +215,12 @@ impl<'a> Inferrer<'a> {
                 let before = self.inferred.fields.clone();
                 self.inferred.merge(Part::Value, types)?;
                 is_new |= self.inferred.fields != before;
+                self.part_readers[0].fields_left = 0;
             }
             self.inferred.bad += u64::from(is_bad);
             if is_new || is_bad || state_before != (self.version(), self.inferred.has_untyped) {
                 changed_or_bad.push(row as u32);
+                self.copy.take();
             }
         }
         Ok(changed_or_bad)
@@ -250,7 +274,7 @@ impl Inferred {
         for ranges in fetched.chunk_by(|range, next| range.topic == next.topic) {
             let mut inferrer = Inferrer::begin(self, table, &ranges[0].topic, false)?;
             let projection = Projection::viewing(&inferrer.columns(), []);
-            let mut prefilter = inferrer.prefilter(None);
+            let mut prefilter = inferrer.prefilter(None)();
             let (batches, unread) = match decode_fetched(&projection, limits, ranges.iter().cloned()) {
                 Err(DecodeError::TooLarge(_)) if index > 0 => {
                     return Ok(Some(Unread { index, offset: ranges[0].range.start }));
@@ -261,6 +285,7 @@ impl Inferred {
                 let filtered = prefilter.read(batch)?;
                 inferrer.count(batch.num_rows() as u64, filtered.first_tombstone.is_some());
                 inferrer.add_rows(batch, filtered.candidates.into_iter())?;
+                inferrer.add_digits(filtered.digits);
             }
             inferrer.end();
             if let Some(unread) = unread {
@@ -278,8 +303,16 @@ impl Inferred {
         bytes: &[u8],
         header: Option<SchemaHeader<'_>>,
     ) -> Result<Effect, DecodeError> {
-        let PartReader { part, reader, event_reader, resolver, comparison, widens_to_text, limit } =
-            part_reader;
+        let PartReader {
+            part,
+            reader,
+            event_reader,
+            resolver,
+            comparison,
+            widens_to_text,
+            limit,
+            fields_left,
+        } = part_reader;
         if reader.has_skimmed(bytes, header) {
             return Ok(Effect::Unchanged);
         }
@@ -306,9 +339,12 @@ impl Inferred {
             let is_known = std::mem::replace(&mut self.has_tombstones, true);
             return Ok(if is_known { Effect::Unchanged } else { Effect::Changed });
         }
+        if writer.is_some() {
+            *fields_left = 0;
+        }
         let index = writer.map(|writer| self.declare(*part, writer, resolver)).transpose()?;
         let effect = match (content, index) {
-            (Content::Json(text), _) => self.add_json(*part, &text, comparison, *limit)?,
+            (Content::Json(text), _) => self.add_json(*part, &text, comparison, *limit, fields_left)?,
             (Content::Datum { mut datum, has_invalid }, Some(index))
                 if has_invalid || writer.is_some_and(|writer| writer.has_open_decimals) =>
             {
@@ -343,6 +379,7 @@ impl Inferred {
         text: &[u8],
         comparison: &mut Comparison,
         limit: DecodeLimit,
+        fields_left: &mut usize,
     ) -> Result<Effect, DecodeError> {
         self.of(part).compare_value(text, true, comparison);
         if !comparison.is_new {
@@ -356,11 +393,31 @@ impl Inferred {
             .and_then(|new| json.end().map(|()| new.fields));
         let is_valid = match fields {
             _ if read_state.is_full() => return Err(DecodeError::TooManyFields),
-            Ok(fields) => self.merge_record(part, fields).map(|()| !read_state.is_bad)?,
+            Ok(fields) => self.merge_json(part, fields, fields_left).map(|()| !read_state.is_bad)?,
             Err(_) => false,
         };
         let hint = || framing_hint(text).map(|hint| format!("; {hint}")).unwrap_or_default();
         Ok(if is_valid { Effect::Changed } else { Effect::Bad(hint()) })
+    }
+
+    /// Like [`Inferred::merge_record`], but does not count all fields after each record.
+    fn merge_json(
+        &mut self,
+        part: Part,
+        fields: FieldShapes,
+        fields_left: &mut usize,
+    ) -> Result<(), DecodeError> {
+        match fields_left.checked_sub(fields.count()).filter(|_| self.published.is_none()) {
+            Some(left) => {
+                *fields_left = left;
+                self.of(part).merge(fields);
+            }
+            None => {
+                self.merge_record(part, fields)?;
+                *fields_left = FIELDS_MAX.saturating_sub(self.of(part).count());
+            }
+        }
+        Ok(())
     }
 
     /// Adds the fields of a writer and of its other versions. Returns its index in the resolver.

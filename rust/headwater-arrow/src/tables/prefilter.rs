@@ -7,6 +7,8 @@
 //!
 //! Inference processes a candidate before all later records, so the prefilter may add it to its own copy at once.
 //! Otherwise, after a new field or a longer id, every record that was read ahead would be a candidate.
+//!
+//! A record whose numbers only have more digits is no candidate. Inference gets these digits once for each batch.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::{Array, ArrayRef, ListArray, RecordBatch};
 use arrow_schema::{ArrowError, Fields};
 
-use super::fields::fast_path::FastPath;
+use super::fields::fast_path::{FastPath, Followed};
 use super::fields::row::Row;
 use super::fields::row_state::{RowState, width};
 use super::inferred::Inferred;
@@ -60,7 +62,7 @@ impl<'a> InputColumns<'a> {
     }
 
     /// Returns the header with the types of a row's value, unless it is the same as the last one.
-    #[inline]
+    #[inline(always)]
     pub(super) fn new_types(&mut self, row: usize) -> Option<&'a [u8]> {
         let types = last_header(self.headers?, row, TYPES_HEADER)?;
         (self.types.replace(types) != Some(types)).then_some(types)
@@ -73,9 +75,9 @@ impl<'a> InputColumns<'a> {
         index: usize,
         part: Part,
         row: usize,
-    ) -> Option<(&'a [u8], Option<SchemaHeader<'a>>)> {
+    ) -> Option<(Followed<'a>, Option<SchemaHeader<'a>>)> {
         Some((
-            self.parts[index].get(row)?,
+            self.parts[index].followed(row)?,
             self.headers.filter(|_| self.uses_registry).and_then(|headers| schema_header(headers, row, part)),
         ))
     }
@@ -85,6 +87,8 @@ impl<'a> InputColumns<'a> {
 pub(crate) struct FilteredBatch {
     /// The indexes of the rows that may change the schema, in order.
     pub(crate) candidates: Vec<usize>,
+    /// For each part, the numbers that have more digits in the other rows.
+    pub(crate) digits: Vec<FieldShapes>,
     pub(crate) first_tombstone: Option<usize>,
     /// The selected fields and their columns, if all values fit the current types.
     pub(crate) decoded: Option<(Fields, Vec<ArrayRef>)>,
@@ -121,6 +125,12 @@ enum Outcome {
 impl Prefilter {
     pub(super) fn new(filters: Vec<PartFilter>, uses_registry: bool, has_untyped: bool) -> Prefilter {
         Prefilter { filters, uses_registry, has_untyped, is_outdated: false }
+    }
+
+    /// Makes the records with longer numbers candidates, for a caller that may only add the first rows of a batch.
+    pub(crate) fn naming_longer_numbers(mut self) -> Prefilter {
+        self.filters.iter_mut().for_each(|filter| filter.json.names_longer_numbers = true);
+        self
     }
 
     /// Returns whether all further records will be candidates, so that a new prefilter is needed.
@@ -167,6 +177,7 @@ impl Prefilter {
         let decoded = values.map(PartFilter::finish).transpose()?.flatten().filter(|_| !self.is_outdated);
         Ok(FilteredBatch {
             candidates,
+            digits: self.filters.iter_mut().map(|filter| filter.json.take_digits()).collect(),
             first_tombstone,
             decoded,
             malformed: malformed.unwrap_or_default(),
@@ -207,6 +218,9 @@ struct JsonFilter {
     malformed: Vec<MalformedRow>,
     selection: Option<Arc<Selection>>,
     changes: ShapeChanges,
+    /// The longer numbers that earlier fast paths have found in this batch.
+    digits: FieldShapes,
+    names_longer_numbers: bool,
 }
 
 /// The changes to a filter's copy of the shapes since its fast path was built.
@@ -253,8 +267,8 @@ impl ShapeChanges {
 impl PartFilter {
     pub(super) fn new(
         part: Part,
-        reader: &Reader,
-        resolver: &Resolver,
+        reader: Reader,
+        resolver: Resolver,
         inferred: &Inferred,
         selection: Option<&Arc<Selection>>,
         needs_actions: bool,
@@ -272,6 +286,8 @@ impl PartFilter {
             malformed: Vec::new(),
             selection: selection.cloned(),
             changes: ShapeChanges::new(shapes, inferred.published.is_none()),
+            digits: FieldShapes::default(),
+            names_longer_numbers: false,
             row: None,
             bytes: 0,
         };
@@ -279,8 +295,8 @@ impl PartFilter {
         let needs_actions = needs_actions && part == Part::Value && Action::depends_on_fields(envelope);
         PartFilter {
             part,
-            reader: reader.fork(),
-            resolver: resolver.fork(),
+            reader,
+            resolver,
             envelope,
             needs_actions,
             actions: Vec::new(),
@@ -317,30 +333,29 @@ impl PartFilter {
         Ok((!may_warn).then(|| (fields.clone(), columns)))
     }
 
-    #[inline]
-    fn read(&mut self, record: Option<(&[u8], Option<SchemaHeader<'_>>)>, has_untyped: bool) -> Outcome {
-        match record {
-            None => {
-                self.json.add_null();
-                Outcome::Covered
+    #[inline(always)]
+    fn read(
+        &mut self,
+        record: Option<(Followed<'_>, Option<SchemaHeader<'_>>)>,
+        has_untyped: bool,
+    ) -> Outcome {
+        let Some((followed @ Followed { bytes, .. }, header)) = record else {
+            self.json.add_null();
+            return Outcome::Covered;
+        };
+        if has_untyped && self.reader.is_plain(bytes, header) {
+            if !(self.needs_actions || self.reader.opens_events()) {
+                return self.json.read(followed, bytes);
             }
-            Some((bytes, header)) if has_untyped && self.reader.is_plain(bytes, header) => {
-                if !(self.needs_actions || self.reader.opens_events()) {
-                    self.json.read(bytes, bytes)
-                } else if !may_be_envelope(bytes) && self.json.read_unless_event(bytes) {
-                    self.json.accepted()
-                } else {
-                    self.read_other(bytes, header, has_untyped)
-                }
+            if !may_be_envelope(bytes) && self.json.read_unless_event(followed) {
+                return self.json.accepted();
             }
-            Some((bytes, header)) if self.json.row.is_none() && self.reader.has_skimmed(bytes, header) => {
-                Outcome::Covered
-            }
-            Some((bytes, header)) => match self.read_recognized(bytes, header, has_untyped) {
-                Some(outcome) => outcome,
-                None => self.read_other(bytes, header, has_untyped),
-            },
+        } else if self.json.row.is_none() && self.reader.has_skimmed(bytes, header) {
+            return Outcome::Covered;
+        } else if let Some(outcome) = self.read_recognized(bytes, header, has_untyped) {
+            return outcome;
         }
+        self.read_other(bytes, header, has_untyped)
     }
 
     /// Decodes a record directly into the columns if its schema is already known. Otherwise returns `None`.
@@ -419,7 +434,7 @@ impl PartFilter {
                     let action = Action::of(&Content::Json((&*text).into()), None, *envelope);
                     actions.extend((action != Action::Upsert).then_some((row.rows(), action)));
                 }
-                json.read(&text, bytes)
+                json.read(Followed::alone(&text), bytes)
             }
             Ok((Content::Datum { mut datum, has_invalid: false }, Some(writer)))
                 if writer.has_open_decimals =>
@@ -453,12 +468,12 @@ impl JsonFilter {
     /// Reads a value if the fast path accepts it and it cannot be a change event. Otherwise adds nothing, and returns
     /// false.
     #[inline]
-    fn read_unless_event(&mut self, text: &[u8]) -> bool {
+    fn read_unless_event(&mut self, text: Followed<'_>) -> bool {
         self.fast_path.allow_longer_numbers(self.changes.merges_types);
         let Some(row) = &mut self.row else {
             return self.fast_path.check(text, &mut self.state) && !self.fast_path.may_be_event();
         };
-        self.state.begin(text.len(), self.limit);
+        self.state.begin(text.bytes.len(), self.limit);
         if !self.fast_path.read(text, row, &mut self.state) {
             return false;
         }
@@ -471,23 +486,29 @@ impl JsonFilter {
     }
 
     /// Reads the JSON text of a key or value that is stored as `bytes`.
-    #[inline]
-    fn read(&mut self, text: &[u8], bytes: &[u8]) -> Outcome {
+    #[inline(always)]
+    fn read(&mut self, text: Followed<'_>, bytes: &[u8]) -> Outcome {
         self.fast_path.allow_longer_numbers(self.changes.merges_types);
         let Some(row) = &mut self.row else {
             return if self.fast_path.check(text, &mut self.state) {
                 self.accepted()
             } else {
-                self.compare(text)
+                self.compare(text.bytes)
             };
         };
         // A compressed record is shorter than its strings.
-        self.bytes += text.len().saturating_sub(bytes.len());
+        self.bytes += text.bytes.len().saturating_sub(bytes.len());
         self.state.begin(bytes.len(), self.limit);
-        if self.fast_path.read(text, row, &mut self.state) {
-            self.count_row();
-            return self.accepted();
+        if !self.fast_path.read(text, row, &mut self.state) {
+            return self.read_with_general_code(text.bytes, bytes);
         }
+        self.count_row();
+        self.accepted()
+    }
+
+    #[inline(never)]
+    fn read_with_general_code(&mut self, text: &[u8], bytes: &[u8]) -> Outcome {
+        let Some(row) = &mut self.row else { return self.compare(text) };
         match read_object(text, row, &mut self.state) {
             Ok(()) if self.state.problems.is_empty() => {}
             // Only malformed values are cached as bad rows. The errors of other bad rows depend on the final types.
@@ -506,7 +527,17 @@ impl JsonFilter {
     /// Returns the outcome of a record that the fast path has accepted.
     #[inline]
     fn accepted(&mut self) -> Outcome {
-        if self.fast_path.take_longer_numbers() { Outcome::Candidate } else { Outcome::Covered }
+        if self.fast_path.confirm() && self.names_longer_numbers {
+            Outcome::Candidate
+        } else {
+            Outcome::Covered
+        }
+    }
+
+    fn take_digits(&mut self) -> FieldShapes {
+        let mut digits = self.fast_path.take_digits();
+        digits.merge(std::mem::take(&mut self.digits));
+        if self.names_longer_numbers { FieldShapes::default() } else { digits }
     }
 
     /// Accounts for the size of the last row, and drops the columns if they exceed the limit of a batch.
@@ -564,6 +595,7 @@ impl JsonFilter {
             }
         }
         let fields = self.fields.clone().map(|(fields, _)| fields).unwrap_or_default();
+        self.digits.merge(self.fast_path.take_digits());
         self.fast_path = FastPath::new(&fields, Some(&self.shapes), false);
         self.changes = ShapeChanges::new(&self.shapes, self.changes.merges_types);
     }

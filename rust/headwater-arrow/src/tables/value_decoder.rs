@@ -7,11 +7,12 @@ use std::sync::Arc;
 use arrow_array::builder::{ArrayBuilder, BinaryBuilder, Int32Builder, StringBuilder};
 use arrow_array::cast::AsArray;
 use arrow_array::{Array, ArrayRef, BinaryArray, BinaryViewArray, ListArray};
+use arrow_data::{ByteView, MAX_INLINE_VIEW_LEN};
 use arrow_schema::ArrowError;
 use headwater_error::Explanation;
 
 use super::error::TEXT_FORMATS;
-use super::fields::fast_path::FastPath;
+use super::fields::fast_path::{FastPath, Followed};
 use super::fields::row::Row;
 use super::fields::row_state::{RowState, width};
 use super::fields::slots::Encoded;
@@ -105,18 +106,32 @@ pub(crate) struct Version {
 
 /// A sequence of nullable values.
 pub(super) trait Values {
-    fn get(&self, row: usize) -> Option<&[u8]>;
+    fn followed(&self, row: usize) -> Option<Followed<'_>>;
+
+    #[inline]
+    fn get(&self, row: usize) -> Option<&[u8]> {
+        self.followed(row).map(|value| value.bytes)
+    }
 }
 
 impl Values for BinaryArray {
-    fn get(&self, row: usize) -> Option<&[u8]> {
-        self.is_valid(row).then(|| self.value(row))
+    fn followed(&self, row: usize) -> Option<Followed<'_>> {
+        let start = self.value_offsets()[row] as usize;
+        self.is_valid(row)
+            .then(|| Followed::start_of(&self.value_data()[start..], self.value_length(row) as usize))
     }
 }
 
 impl Values for BinaryViewArray {
-    fn get(&self, row: usize) -> Option<&[u8]> {
-        self.is_valid(row).then(|| self.value(row))
+    fn followed(&self, row: usize) -> Option<Followed<'_>> {
+        let view = ByteView::from(self.views()[row]);
+        self.is_valid(row).then(|| match view.length {
+            ..=MAX_INLINE_VIEW_LEN => Followed::alone(self.value(row)),
+            length => {
+                let buffer = &self.data_buffers()[view.buffer_index as usize];
+                Followed::start_of(&buffer[view.offset as usize..], length as usize)
+            }
+        })
     }
 }
 
@@ -307,7 +322,8 @@ impl ValueDecoder {
         state.has_plain_events |= is_rewritten && self.part == Part::Value;
         match found {
             (Content::Json(text), _)
-                if (is_rewritten || !has_tried_fast_path) && self.fast_path.read(&text, columns, state) => {}
+                if (is_rewritten || !has_tried_fast_path)
+                    && self.fast_path.read(Followed::alone(&text), columns, state) => {}
             (Content::Json(text), _) => {
                 let rows = columns.rows();
                 read_object(&text, columns, state)?;
@@ -386,7 +402,7 @@ impl RowsInProgress<'_> {
     #[inline]
     pub(crate) fn add(&mut self, index: usize) -> Result<usize, Undecodable> {
         let RowsInProgress { decoder, columns, state, .. } = self;
-        let Some(value) = self.values.get(index) else {
+        let Some(followed @ Followed { bytes: value, .. }) = self.values.followed(index) else {
             columns.null();
             self.actions.push(Action::Tombstone);
             return Ok(self.width);
@@ -399,7 +415,7 @@ impl RowsInProgress<'_> {
             self.actions.push(action);
             return Ok(self.width + state.bytes);
         }
-        if !(is_plain && decoder.fast_path.read(value, columns, state)) {
+        if !(is_plain && decoder.fast_path.read(followed, columns, state)) {
             return self.add_other(value, header, is_plain);
         }
         if decoder.looks_for_events && decoder.fast_path.may_be_event() {

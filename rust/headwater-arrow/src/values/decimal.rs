@@ -1,24 +1,99 @@
 //! Reads the usual JSON numbers in one step: those with up to 19 digits, and longer ones for decimal columns.
 
+use fearless_simd::{Level, Simd, dispatch};
+
 use super::scalar::PRECISION_MAX;
-use super::search::{POWERS_OF_TEN, append_digits};
+use super::search::{POWERS_OF_TEN, append_digits, append_first_digits, eight_bytes};
+use super::vectors::{SHORT, Window, non_digit_bits, with_window};
 
 /// The most digits that always fit into 64 bits.
 const DIGITS_MAX: usize = 19;
 /// Digits below this value survive a round trip through a `double`.
 const SURVIVING_END: u64 = POWERS_OF_TEN[f64::DIGITS as usize];
-/// The powers of ten that a `double` holds exactly.
-const DIVISORS: [(f64, i128); 23] = {
+/// The powers of ten that a `double` holds exactly, and the powers of five with the same exponents.
+const DIVISORS: [(f64, i64); 23] = {
     let mut powers = [(1.0, 1); 23];
     let mut exponent = 1;
     while exponent < powers.len() {
-        powers[exponent] = (10.0 * powers[exponent - 1].0, 10 * powers[exponent - 1].1);
+        powers[exponent] = (10.0 * powers[exponent - 1].0, 5 * powers[exponent - 1].1);
         exponent += 1;
     }
     powers
 };
 /// The bits of a `double` after its leading one.
 const FRACTION_BITS: u32 = f64::MANTISSA_DIGITS - 1;
+
+/// Where the digits of a number are, up to its exponent. Finding them is much faster than computing their value.
+#[derive(Clone, Copy)]
+pub(crate) struct Mantissa<'a> {
+    window: &'a Window,
+    is_negative: bool,
+    /// The numbers of digits before and after the point.
+    pub(super) whole: usize,
+    pub(super) places: usize,
+    /// With the sign and the point.
+    pub(crate) length: usize,
+}
+
+impl<'a> Mantissa<'a> {
+    /// Finds the number with which the window begins. One that is too long for a [`Decimal`] may be cut.
+    #[inline(always)]
+    pub(crate) fn find<S: Simd>(simd: S, window: &'a Window) -> Option<Mantissa<'a>> {
+        let is_negative = window[0] == b'-';
+        let start = usize::from(is_negative);
+        // The search does not wait for the sign, because the next value waits for the search.
+        let ends = non_digit_bits(simd, window) ^ u32::from(is_negative);
+        let point = ends.trailing_zeros() as usize;
+        let whole = point - start;
+        // Not `&&`: a branch on the number of digits would be hard to predict.
+        if (whole == 0) | (whole > 1) & (window[start] == b'0') {
+            return None;
+        }
+        if window[point] != b'.' {
+            return Some(Mantissa { window, is_negative, whole, places: 0, length: point });
+        }
+        let length = (ends & ends.wrapping_sub(1)).trailing_zeros() as usize;
+        if length <= point + 1 {
+            return None;
+        }
+        Some(Mantissa { window, is_negative, whole, places: length - point - 1, length })
+    }
+
+    #[inline(always)]
+    pub(crate) fn has_exponent(self) -> bool {
+        matches!(self.window[self.length], b'e' | b'E')
+    }
+
+    /// Returns the number with its exponent, and its length. The caller must check what follows it.
+    #[inline(always)]
+    pub(crate) fn decimal(self) -> Option<(Decimal, usize)> {
+        let Mantissa { window, is_negative, whole, places, length } = self;
+        let start = usize::from(is_negative);
+        if whole + places > DIGITS_MAX && !fits_after_zeros(&window[start..length]) {
+            return None;
+        }
+        let before_point = self.append(0, start, whole);
+        let digits =
+            if places == 0 { before_point } else { self.append(before_point, length - places, places) };
+        if self.has_exponent() {
+            return Decimal::with_exponent(is_negative, digits, places, window, length + 1);
+        }
+        let whole_digits = whole - usize::from(before_point == 0 && digits != 0);
+        Some((Decimal { is_negative, digits, whole_digits, places }, length))
+    }
+
+    /// Appends the `count` digits at `at` to `number`.
+    #[inline(always)]
+    fn append(self, mut number: u64, mut at: usize, mut count: usize) -> u64 {
+        // The remainder changes no position, but shows the compiler that it is within the window.
+        while count > 8 {
+            number = append_first_digits(number, eight_bytes(self.window, at % SHORT), 8);
+            at += 8;
+            count -= 8;
+        }
+        append_first_digits(number, eight_bytes(self.window, at % SHORT), count)
+    }
+}
 
 /// The number `digits / 10^places`.
 #[derive(Clone, Copy, Debug)]
@@ -33,31 +108,11 @@ pub(crate) struct Decimal {
 
 impl Decimal {
     /// Reads the number at `at`, and returns it with its end. The caller must check what follows it.
-    #[inline(always)]
     pub(crate) fn parse(text: &[u8], at: usize) -> Option<(Decimal, usize)> {
-        let is_negative = *text.get(at)? == b'-';
-        let start = at + usize::from(is_negative);
-        let (whole, point) = append_digits(0, text, start);
-        let length = point - start;
-        if length == 0 || length > 1 && text[start] == b'0' {
-            return None;
-        }
-        let ((digits, end), has_point) = match text.get(point) {
-            Some(b'.') => (append_digits(whole, text, point + 1), true),
-            _ => ((whole, point), false),
-        };
-        let places = end - point - usize::from(has_point);
-        if has_point && places == 0 {
-            return None;
-        }
-        if length + places > DIGITS_MAX && !fits_after_zeros(&text[start..end]) {
-            return None;
-        }
-        if matches!(text.get(end), Some(b'e' | b'E')) {
-            return Decimal::with_exponent(is_negative, digits, places, text, end + 1);
-        }
-        let whole_digits = length - usize::from(whole == 0 && digits != 0);
-        Some((Decimal { is_negative, digits, whole_digits, places }, end))
+        let (number, length) = with_window!(text, at, window => {
+            dispatch!(Level::baseline(), simd => Mantissa::find(simd, window)?.decimal())
+        })?;
+        Some((number, at + length))
     }
 
     /// Reads the exponent at `at`, and moves the point of the number before it.
@@ -105,13 +160,13 @@ impl Decimal {
     /// Returns the nearest `double`, and whether that certainly prints with the same digits. `None` if it is hard to find.
     #[inline(always)]
     pub(crate) fn double(self) -> Option<(f64, bool)> {
-        let (divisor, exact_divisor) = *DIVISORS.get(self.places)?;
+        let (divisor, fives) = *DIVISORS.get(self.places)?;
         let quotient = self.digits as f64 / divisor;
         // With exact operands, the division rounds correctly.
         let (size, survives) = match self.places {
             _ if self.digits < SURVIVING_END => (quotient, true),
             0 => (quotient, self.digits <= 1 << f64::MANTISSA_DIGITS),
-            _ => corrected(quotient, self.digits, exact_divisor)?,
+            _ => corrected(quotient, self.digits, self.places, fives)?,
         };
         Some((if self.is_negative { -size } else { size }, survives))
     }
@@ -169,20 +224,21 @@ fn fits_after_zeros(number: &[u8]) -> bool {
     fraction.len() < DIVISORS.len() && fraction.iter().rev().skip(DIGITS_MAX).all(|digit| *digit == b'0')
 }
 
-/// Returns the `double` nearest to `digits / divisor`, given an `estimate` that may be its neighbour. Also returns
-/// whether it is nearer to these digits than to any others of their length.
-#[inline]
-fn corrected(estimate: f64, digits: u64, divisor: i128) -> Option<(f64, bool)> {
-    // The estimate is `mantissa / 2^shift`.
+/// Returns the `double` nearest to `digits / (2^places * fives)`, given an `estimate` that may be its neighbour. Also
+/// returns whether it is nearer to these digits than to any others of their length.
+#[inline(always)]
+fn corrected(estimate: f64, digits: u64, places: usize, fives: i64) -> Option<(f64, bool)> {
+    // The estimate is `mantissa / 2^(shift + places)`. With at least 16 digits and at most 22 places, `shift` is below 54.
     let bits = estimate.to_bits();
     let fraction = bits & ((1 << FRACTION_BITS) - 1);
-    let mantissa = fraction | 1 << FRACTION_BITS;
-    let shift = (u64::from(FRACTION_BITS) + f64::MAX_EXP as u64 - 1).checked_sub(bits >> FRACTION_BITS)?;
-    // Twice the difference, times `divisor * 2^shift`. In this unit, two doubles are `2 * divisor` apart.
-    let error = 2 * ((i128::from(digits) << shift) - i128::from(mantissa) * divisor);
-    let step = i64::from(error > divisor) - i64::from(error < -divisor);
-    let error = (error - 2 * i128::from(step) * divisor).abs();
+    let mantissa = (fraction | 1 << FRACTION_BITS) as i64;
+    let exponent = (bits >> FRACTION_BITS) + places as u64;
+    let shift = (u64::from(FRACTION_BITS) + f64::MAX_EXP as u64 - 1).checked_sub(exponent)?;
+    // Twice the difference, in a unit in which two doubles are `2 * fives` apart. Both products overflow, but it does not.
+    let error = 2 * ((digits << shift) as i64).wrapping_sub(mantissa.wrapping_mul(fives));
+    let step = i64::from(error > fives) - i64::from(error < -fives);
+    let error = (error - 2 * step * fives).abs();
     // Below a power of two, the doubles are closer together.
-    let is_certain = error < divisor && (2..(1 << FRACTION_BITS) - 1).contains(&fraction);
-    is_certain.then(|| (f64::from_bits(bits.wrapping_add_signed(step)), error < 1 << shift))
+    let is_certain = error < fives && (2..(1 << FRACTION_BITS) - 1).contains(&fraction);
+    is_certain.then_some((f64::from_bits(bits.wrapping_add_signed(step)), error < 1 << shift))
 }

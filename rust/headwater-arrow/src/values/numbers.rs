@@ -7,7 +7,7 @@ use arrow_array::types::Decimal128Type;
 use arrow_cast::parse::parse_decimal;
 use arrow_schema::DataType;
 
-use super::decimal::{Decimal, WideDecimal};
+use super::decimal::{Decimal, Mantissa, WideDecimal};
 use super::scalar::PRECISION_MAX;
 
 /// Returns whether `word` is a valid JSON number.
@@ -217,6 +217,15 @@ impl Numbers {
             && (!self.doubles || number.survives_double())
     }
 
+    /// Like [`Numbers::cover`], but only for a number that is so short that its value does not matter.
+    #[inline(always)]
+    pub(crate) fn cover_short(self, number: Mantissa<'_>) -> bool {
+        number.whole <= self.whole_digits.into()
+            && (number.places == 0 || !self.integers && number.places <= self.scale.into())
+            && number.whole + number.places <= f64::DIGITS as usize
+            && !number.has_exponent()
+    }
+
     /// Like [`Numbers::cover`], if the numbers [need decimals](Numbers::need_decimals).
     #[inline]
     pub(crate) fn cover_wide(self, number: WideDecimal<'_>) -> bool {
@@ -295,9 +304,11 @@ impl Numbers {
 
 #[cfg(test)]
 mod tests {
+    use fearless_simd::{Level, dispatch};
     use proptest::prelude::*;
 
     use super::*;
+    use crate::values::vectors::padded;
 
     /// Returns numbers as writers print them, and random digits that only look like those.
     fn numbers() -> impl Strategy<Value = String> {
@@ -350,6 +361,9 @@ mod tests {
                     prop_assert!(own.doubles || !survives);
                 }
                 if let Some(known) = Numbers::of(other.as_bytes()) {
+                    let window = padded(text.as_bytes(), 0);
+                    let mantissa = dispatch!(Level::new(), simd => Mantissa::find(simd, &window)).unwrap();
+                    prop_assert!(!known.cover_short(mantissa) || known.cover(number));
                     prop_assert!(!known.cover(number) || known.and(own) == known);
                     let keeps_type = known.and(own).data_type() == known.data_type();
                     prop_assert!(!known.of_same_type().cover(number) || keeps_type);

@@ -139,17 +139,22 @@ pub(crate) fn append_digits(mut number: u64, text: &[u8], mut at: usize) -> (u64
         if count == 0 {
             return (number, at);
         }
-        // The shift adds leading zeros. Each further step joins two neighbouring numbers into one.
-        let ones = values << (64 - 8 * count);
-        let pairs = (ones.wrapping_mul(10) + (ones >> 8)) & 0x00ff_00ff_00ff_00ff;
-        let fours = (pairs.wrapping_mul(100) + (pairs >> 16)) & 0x0000_ffff_0000_ffff;
-        let eight = (fours.wrapping_mul(10_000) + (fours >> 32)) & 0xffff_ffff;
-        number = number.wrapping_mul(POWERS_OF_TEN[count]).wrapping_add(eight);
+        number = append_first_digits(number, values, count);
         if count < 8 {
             return (number, at + count);
         }
         at += 8;
     }
+}
+
+/// Appends the first 1 to 8 of these bytes, which must be digits or their values, to `number`. It may overflow.
+#[inline(always)]
+pub(crate) fn append_first_digits(number: u64, bytes: u64, count: usize) -> u64 {
+    // The shift adds leading zeros. Each further step joins two neighbouring numbers into one.
+    let ones = bytes << (64 - 8 * count) & each(0x0f);
+    let pairs = ones.wrapping_mul(10 << 8 | 1) >> 8 & 0x00ff_00ff_00ff_00ff;
+    let fours = pairs.wrapping_mul(100 << 16 | 1) >> 16 & 0x0000_ffff_0000_ffff;
+    number.wrapping_mul(POWERS_OF_TEN[count]).wrapping_add(fours.wrapping_mul(10_000 << 32 | 1) >> 32)
 }
 
 #[cfg(test)]

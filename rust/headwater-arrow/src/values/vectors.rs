@@ -1,36 +1,55 @@
 //! Searches text with vector instructions: those of SSE2 to AVX-512 on x86-64, and of Neon on Arm.
 //!
-//! A short search uses the instructions that every processor of the platform has, because only those can be inlined. A
-//! loop over long text uses the widest ones of this processor. Both are slower near the end of the text, see [`PADDING`].
+//! A short search takes the `Simd` of its caller, because choosing the instructions would take longer than the search. So
+//! a loop over many values chooses once. All searches are slower near the end of the text, see [`PADDING`].
+
+use std::mem::MaybeUninit;
 
 use fearless_simd::prelude::*;
 use fearless_simd::{Level, dispatch, i8x32, i8x64, u8x16, u8x32, u8x64};
 
-/// A search may look at this many bytes after its result. If the text lacks them, it needs a copy with zeros.
-pub(crate) const PADDING: usize = 64;
+/// The bytes that a short search looks at.
+pub(crate) const SHORT: usize = 32;
+/// A search may look at this many bytes from its position on. If the text lacks them, it needs a copy with zeros.
+pub(crate) const PADDING: usize = SHORT + size_of::<Window>();
 
-/// Evaluates `$work` with the [`PADDING`] bytes at `$at`. Bytes after the end of the text are zero.
-macro_rules! with_window {
-    ($text:expr, $at:expr, $window:ident => $work:expr) => {{
-        let copy;
-        let $window = match $text.get($at..$at + PADDING).and_then(<[u8]>::first_chunk::<PADDING>) {
-            Some(window) => window,
-            None => {
-                copy = padded($text, $at);
-                &copy
-            }
-        };
-        $work
-    }};
+/// The text from some position on. Bytes after its end are zero.
+pub(crate) type Window = [u8; 64];
+
+/// Returns the `N` bytes at `at`. Near the end of the text, they are a copy in `spare`, which ends with zeros.
+#[inline(always)]
+pub(crate) fn bytes_at<'a, const N: usize>(
+    text: &'a [u8],
+    at: usize,
+    spare: &'a mut MaybeUninit<[u8; N]>,
+) -> &'a [u8; N] {
+    // No position has the highest bit. Without it, the compiler sees that the sum cannot overflow, and compares only once.
+    let at = at & usize::MAX >> 1;
+    match text.get(at..at + N).and_then(<[u8]>::first_chunk) {
+        Some(bytes) => bytes,
+        None => spare.write(padded(text, at)),
+    }
 }
 
 #[cold]
-fn padded(text: &[u8], at: usize) -> [u8; PADDING] {
+pub(crate) fn padded<const N: usize>(text: &[u8], at: usize) -> [u8; N] {
     let rest = text.get(at..).unwrap_or_default();
-    let mut window = [0; PADDING];
-    window[..rest.len()].copy_from_slice(rest);
-    window
+    let length = rest.len().min(N);
+    let mut bytes = [0; N];
+    bytes[..length].copy_from_slice(&rest[..length]);
+    bytes
 }
+
+/// Evaluates `$work` with the [`Window`] at `$at`.
+macro_rules! with_window {
+    ($text:expr, $at:expr, $window:ident => $work:expr) => {{
+        let mut spare = std::mem::MaybeUninit::uninit();
+        let $window: &$crate::values::vectors::Window =
+            $crate::values::vectors::bytes_at($text, $at, &mut spare);
+        $work
+    }};
+}
+pub(crate) use with_window;
 
 /// Returns a bit for each quote, backslash, control character and byte outside ASCII.
 macro_rules! special_bits {
@@ -44,31 +63,65 @@ macro_rules! special_bits {
 
 /// Returns the text from `start` up to the first quote, backslash, control character or byte outside ASCII.
 #[inline(always)]
-pub(crate) fn plain_ascii(text: &[u8], start: usize) -> &str {
-    let end = match with_window!(text, start, window => first_special_bits(window)) {
-        0 => long_ascii_end(text, start + 32),
-        bits => start + bits.trailing_zeros() as usize,
+pub(crate) fn plain_ascii<S: Simd>(simd: S, text: &[u8], start: usize) -> &str {
+    let mut at = start;
+    let end = loop {
+        match with_window!(text, at, window => special_bits!(u8x64::from_slice(simd, window), i8x64)) {
+            0 => at += 64,
+            bits => break at + bits.trailing_zeros() as usize,
+        }
     };
     // SAFETY: the search ends at the first byte with a high bit, so all earlier ones are ASCII.
     unsafe { str::from_utf8_unchecked(&text[start..end]) }
 }
 
-#[inline]
-fn first_special_bits(window: &[u8; PADDING]) -> u64 {
-    dispatch!(Level::baseline(), simd => special_bits!(u8x32::from_slice(simd, &window[..32]), i8x32))
+/// The contents of a string with up to [`SHORT`] bytes of ASCII, and without escapes.
+#[derive(Clone, Copy)]
+pub(crate) struct ShortText<'a> {
+    /// Begins with the contents.
+    bytes: &'a [u8; SHORT],
+    length: usize,
 }
 
-#[inline(never)]
-fn long_ascii_end(text: &[u8], start: usize) -> usize {
-    dispatch!(Level::new(), simd => {
-        let mut at = start;
-        loop {
-            match with_window!(text, at, window => special_bits!(u8x64::from_slice(simd, window), i8x64)) {
-                0 => at += 64,
-                bits => break at + bits.trailing_zeros() as usize,
-            }
-        }
-    })
+impl<'a> ShortText<'a> {
+    /// Returns the string with which the window begins, if it is such a one.
+    #[inline(always)]
+    pub(crate) fn find<S: Simd>(simd: S, window: &'a Window) -> Option<ShortText<'a>> {
+        let bytes = window[1..].first_chunk()?;
+        let length = (special_bits!(u8x32::from_slice(simd, bytes), i8x32) as u32).trailing_zeros() as usize;
+        (window[0] == b'"' && window[1 + length] == b'"').then_some(ShortText { bytes, length })
+    }
+
+    #[inline(always)]
+    pub(crate) fn len(self) -> usize {
+        self.length
+    }
+
+    /// Copies a fixed number of bytes, which needs neither a call nor a branch.
+    #[inline(always)]
+    pub(crate) fn append_to(self, out: &mut String) {
+        // SAFETY: only the first `length` bytes stay, and they are ASCII.
+        let out = unsafe { out.as_mut_vec() };
+        out.reserve(SHORT);
+        out.spare_capacity_mut()[..SHORT].write_copy_of_slice(self.bytes);
+        // SAFETY: at least as many bytes were just written.
+        unsafe { out.set_len(out.len() + self.length) };
+    }
+}
+
+/// Returns a bit for each of the first [`SHORT`] bytes that is not a digit.
+#[inline(always)]
+pub(crate) fn non_digit_bits<S: Simd>(simd: S, bytes: &[u8]) -> u32 {
+    // The sum turns the digits into the ten lowest signed numbers.
+    let shifted = u8x32::from_slice(simd, &bytes[..SHORT]) + (0x80 - b'0');
+    shifted.bitcast::<i8x32<_>>().simd_gt(i8::MIN + 9).to_bitmask() as u32
+}
+
+/// Returns how many of their first bytes are equal, up to [`SHORT`].
+#[inline(always)]
+pub(crate) fn common_length<S: Simd>(simd: S, bytes: &[u8], other: &[u8; SHORT]) -> usize {
+    let equal = u8x32::from_slice(simd, &bytes[..SHORT]).simd_eq(u8x32::from_slice(simd, other));
+    (equal.to_bitmask() as u32).trailing_ones() as usize
 }
 
 /// The range of values for each of the first `N` bytes of a text. `N` is a multiple of 16.
@@ -94,24 +147,18 @@ impl<const N: usize> Pattern<N> {
         self.spans[at] = highest;
     }
 
-    /// Returns whether the text at `at` matches. Bytes after its end are zero.
+    /// Returns whether the window begins with such a text.
     #[inline(always)]
-    pub(crate) fn is_at(&self, text: &[u8], at: usize) -> bool {
-        with_window!(text, at, window => self.matches(window))
-    }
-
-    #[inline]
-    fn matches(&self, window: &[u8; PADDING]) -> bool {
-        dispatch!(Level::baseline(), simd => {
-            let mut differences = u8x16::splat(simd, 0);
-            for at in (0..N / 16).map(|part| 16 * part) {
-                let spans = u8x16::from_slice(simd, &self.spans[at..at + 16]);
-                let excess = u8x16::from_slice(simd, &window[at..at + 16])
-                    - u8x16::from_slice(simd, &self.lowest[at..at + 16]);
-                differences |= excess.max(spans) - spans;
-            }
-            differences.simd_eq(0u8).all_true()
-        })
+    pub(crate) fn matches<S: Simd>(&self, simd: S, window: &Window) -> bool {
+        let mut differences = u8x16::splat(simd, 0);
+        for part in 0..N / 16 {
+            let at = 16 * part;
+            let spans = u8x16::from_slice(simd, &self.spans[at..at + 16]);
+            let excess = u8x16::from_slice(simd, &window[at..at + 16])
+                - u8x16::from_slice(simd, &self.lowest[at..at + 16]);
+            differences |= excess.max(spans) - spans;
+        }
+        differences.simd_eq(0u8).all_true()
     }
 }
 
@@ -193,12 +240,13 @@ fn nested_end_with<S: Simd>(
 
 /// Appends the positions of the commas between the members of the object at `start`, and of its closing brace. If the
 /// object is invalid, these can be any commas and bracket. Returns `None`, and may have appended some, if it has no end.
-pub(crate) fn find_separators(text: &[u8], start: usize, out: &mut Vec<usize>) -> Option<()> {
-    dispatch!(Level::new(), simd => find_separators_with(simd, text, start, out))
-}
-
 #[inline(always)]
-fn find_separators_with<S: Simd>(simd: S, text: &[u8], start: usize, out: &mut Vec<usize>) -> Option<()> {
+pub(crate) fn find_separators<S: Simd>(
+    simd: S,
+    text: &[u8],
+    start: usize,
+    out: &mut Vec<usize>,
+) -> Option<()> {
     let mut strings = Strings::default();
     let mut depth = 0usize;
     let mut at = start + 1;
@@ -282,7 +330,25 @@ mod tests {
         fn plain_text_ends_where_a_loop_over_bytes_does(text in texts(), start in 0usize..300) {
             let start = start % (text.len() + 1);
             let plain = text[start..].iter().take_while(|byte| !matches!(byte, ..b' ' | b'"' | b'\\' | 0x80..));
-            prop_assert_eq!(plain_ascii(&text, start).len(), plain.count());
+            prop_assert_eq!(dispatch!(Level::new(), simd => plain_ascii(simd, &text, start)).len(), plain.count());
+        }
+
+        #[test]
+        fn short_searches_agree_with_loops_over_bytes(text in texts(), other in texts(), digits in "[0-9/:]{0,40}") {
+            let window = padded(&[b"\"", &text[..]].concat(), 0);
+            let plain = text.iter().take_while(|byte| !matches!(byte, ..b' ' | b'"' | b'\\' | 0x80..)).count();
+            let expected = (plain <= SHORT && text.get(plain) == Some(&b'"')).then(|| [b"-", &text[..plain]].concat());
+            let other = padded(&other, 0);
+            let common = padded::<SHORT>(&text, 0).into_iter().zip(other).take_while(|(one, two)| one == two).count();
+            let digits = padded::<SHORT>(digits.as_bytes(), 0);
+            let bits = (0..SHORT).map(|at| u32::from(!digits[at].is_ascii_digit()) << at).sum::<u32>();
+            for level in [Level::baseline(), Level::new()] {
+                let mut out = "-".to_owned();
+                let found = dispatch!(level, simd => ShortText::find(simd, &window));
+                prop_assert_eq!(&found.map(|short| short.append_to(&mut out)).map(|()| out.into_bytes()), &expected);
+                prop_assert_eq!(dispatch!(level, simd => common_length(simd, &padded::<SHORT>(&text, 0), &other)), common);
+                prop_assert_eq!(dispatch!(level, simd => non_digit_bits(simd, &digits)), bits);
+            }
         }
 
         #[test]
@@ -292,11 +358,12 @@ mod tests {
             pattern.allow_digits(digit, 5);
             let mut text = start.clone();
             text[digit] = b'3';
-            prop_assert!(pattern.is_at(&text, 0) && !pattern.is_at(&text[..text.len() - 1], 0));
+            let matches = |text: &[u8]| dispatch!(Level::new(), simd => pattern.matches(simd, &padded(text, 0)));
+            prop_assert!(matches(&text) && !matches(&text[..text.len() - 1]));
             let at = at % text.len();
             text[at] = byte;
             let is_allowed = if at == digit { matches!(byte, b'0'..=b'5') } else { byte == start[at] };
-            prop_assert_eq!(pattern.is_at(&[b"x", &text[..], b"rest"].concat(), 1), is_allowed);
+            prop_assert_eq!(matches(&[&text[..], b"rest"].concat()), is_allowed);
         }
 
         #[test]
@@ -325,7 +392,7 @@ mod tests {
             });
             for level in [Level::baseline(), Level::new()] {
                 let mut found = vec![7];
-                let has_end = dispatch!(level, simd => find_separators_with(simd, &text, 0, &mut found)).is_some();
+                let has_end = dispatch!(level, simd => find_separators(simd, &text, 0, &mut found)).is_some();
                 prop_assert_eq!((has_end, &found), (end.is_some(), &expected));
             }
         }

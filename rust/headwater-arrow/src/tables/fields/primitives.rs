@@ -42,6 +42,7 @@ use crate::values::json::{Json, Text, Value, float, mismatch, shown};
 use crate::values::numbers::{Numbers, integer, is_number, is_whole, number_in};
 use crate::values::time_zone::Zone;
 use crate::values::times::record_duration;
+use crate::values::vectors::ShortText;
 
 /// The values of a type without nested fields. The types that the fast path fills have their own variants.
 pub(super) enum Leaf {
@@ -465,6 +466,12 @@ impl Strings {
     #[inline(always)]
     pub(crate) fn push_str(&mut self, text: &str) -> Result<(), String> {
         self.text.push_str(text);
+        self.offsets.add(self.text.len())
+    }
+
+    #[inline(always)]
+    pub(super) fn push_short(&mut self, text: ShortText<'_>) -> Result<(), String> {
+        text.append_to(&mut self.text);
         self.offsets.add(self.text.len())
     }
 

@@ -104,7 +104,9 @@ impl BinaryColumn {
             }
             Content::Views(views) => {
                 let views = ScalarBuffer::from(std::mem::take(views));
-                Ok(Arc::new(BinaryViewArray::try_new(views, blocks.clone(), nulls)?))
+                debug_assert!(BinaryViewArray::try_new(views.clone(), blocks.clone(), nulls.clone()).is_ok());
+                // SAFETY: `append` has made each view from a slice of its block. Checking them would read each value again.
+                Ok(Arc::new(unsafe { BinaryViewArray::new_unchecked(views, blocks.clone(), nulls) }))
             }
         }
     }

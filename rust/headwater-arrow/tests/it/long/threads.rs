@@ -292,3 +292,43 @@ fn a_second_inference_reads_only_new_records() {
     let rolled_back = [&long[..1400], &lines(200, |_| r#"{"f4":"changed"}"#.into())].concat();
     assert!(passes(engine, "__fields", &[&rolled_back, &short]) >= 2.0);
 }
+
+#[test]
+fn the_digits_of_valid_records_choose_a_later_decimal() {
+    let line = |at: usize| {
+        let number = match at {
+            400 => "1.12345",
+            // This record is bad, so its digits do not count.
+            500 => "1.1234567,\"broken\"",
+            1400 => "123456789012345678.5",
+            _ => "1.5",
+        };
+        let text = "x".repeat(1000);
+        format!(
+            r#"{{"list":[{{"x":{number}}}],"map":{{"k{}":{number}}},"n":{number},"text":"{text}"}}"#,
+            at % 300
+        )
+    };
+    let values = lines(1500, line);
+    let table = options("", &["__fields"], None).unwrap();
+    let cache = InferenceCache::default();
+    let engines = [(1, None), (4, None), (4, Some(&cache))];
+    for engine in engines.map(|(threads, cache)| Engine { threads, kept_bytes: ALL, cache }) {
+        // With a cache, the second read only gets the digits of the earlier records from there.
+        assert_eq!(engine.read(&table, topic(&[&values[..1200]])).schema.matches("double").count(), 3);
+        let schema = engine.read(&table, topic(&[&values])).schema;
+        assert_eq!(schema.matches("decimal(38, 5)").count(), 3, "{schema}");
+    }
+}
+
+#[test]
+fn the_bytes_after_an_incomplete_record_do_not_complete_it() {
+    // The next record begins with its length, and some lengths are a quote or a brace.
+    let values = lines(600, |at| match at % 3 {
+        0 => r#"{"a":"complete","b":1}"#.into(),
+        1 => [r#"{"a":"incomplete"#, r#"{"a":"incomplete","b":1"#][at % 2].into(),
+        _ => format!(r#"{{"a":"{}"}}"#, "}".repeat(at / 6)),
+    });
+    let engines = [0, ALL].map(|kept_bytes| Engine { threads: 1, kept_bytes, cache: None });
+    check_engines(&options("", &["__fields"], Some(BadRows::Column)).unwrap(), &values, &engines);
+}

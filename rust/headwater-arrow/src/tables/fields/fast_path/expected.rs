@@ -1,22 +1,26 @@
 //! The expected form of a field's values, and the code that reads each form.
 
 use arrow_schema::{DataType, Field, TimeUnit};
+use fearless_simd::{Simd, dispatch};
 
 use super::Record;
-use super::digits::Noted;
+use super::digits::{LongerNumbers, Noted};
 use super::hour::Hour;
-use super::leaves::{boolean, decimal, json_text, number, string, time, word_as_text};
+use super::leaves::{
+    ascii_string, boolean, decimal, json_text, number, string, time, time_in_hour, word_as_text,
+};
 use super::object::Object;
 use super::text::{hash_of, read_string};
 use crate::tables::fields::{Column, Content};
-use crate::types::shape::Shape;
+use crate::types::shape::{Shape, Undeclared};
 use crate::values::encoding::is_json;
 use crate::values::iso_times::Times;
-use crate::values::json::{Json, after_space, ascii_text};
+use crate::values::json::{Json, after_space};
 use crate::values::numbers::Numbers;
 use crate::values::scalar::Scalar;
 use crate::values::search::eight_bytes;
 use crate::values::time_zone::Zone;
+use crate::values::vectors::{ShortText, Window, with_window};
 
 /// The keys of a larger map are sorted to find one that occurs twice.
 const COMPARED_KEYS_MAX: usize = 16;
@@ -30,6 +34,7 @@ pub(super) struct Expected {
 }
 
 /// The form of a value, with the known range of its numbers or times.
+#[repr(u8)]
 enum Form {
     Number(Option<Numbers>),
     /// With the precision and the scale of the column.
@@ -139,7 +144,54 @@ impl Expected {
 
     /// Reads the value at `at`, and returns its end. After `None`, `column` may have a part of it.
     #[inline(always)]
-    pub(super) fn read(
+    pub(super) fn read<S: Simd>(
+        &mut self,
+        simd: S,
+        record: &mut Record<'_>,
+        at: usize,
+        column: Option<&mut Column>,
+    ) -> Option<usize> {
+        with_window!(record.text, at, window => self.read_window(simd, record, at, window, column))
+    }
+
+    /// Like [`Expected::read`], with the window at `at`. This is inlined into the loops over values, so it only has the
+    /// most common forms.
+    #[inline(always)]
+    pub(super) fn read_window<S: Simd>(
+        &mut self,
+        simd: S,
+        record: &mut Record<'_>,
+        at: usize,
+        window: &Window,
+        mut column: Option<&mut Column>,
+    ) -> Option<usize> {
+        let content = column.as_deref_mut().map(|column| &mut column.content);
+        let length = match &mut self.form {
+            Form::Number(numbers) => number(simd, window, numbers, content),
+            Form::Text | Form::Mixed => ascii_string(simd, (record.text, at), window, content),
+            Form::Time(_, hour, timestamps) => {
+                time_in_hour(simd, window, hour, timestamps, content, record.state)
+            }
+            Form::Boolean => boolean(window, content),
+            Form::Object(object) if window[0] == b'{' => Some(nested(record, at, object, content)? - at),
+            Form::List(item) if window[0] == b'[' => Some(list(record, at, item, content)? - at),
+            _ => None,
+        };
+        let Some(length) = length else { return self.read_less_common(record, at, column) };
+        if let Some(column) = column {
+            column.nulls.append_non_null();
+        }
+        Some(at + length)
+    }
+
+    /// Like [`Expected::read`], but not inlined.
+    #[inline(never)]
+    fn read_one(&mut self, record: &mut Record<'_>, at: usize, column: Option<&mut Column>) -> Option<usize> {
+        dispatch!(record.level, simd => self.read(simd, record, at, column))
+    }
+
+    #[inline(never)]
+    fn read_less_common(
         &mut self,
         record: &mut Record<'_>,
         at: usize,
@@ -148,27 +200,16 @@ impl Expected {
         let text = record.text;
         let content = column.as_deref_mut().map(|column| &mut column.content);
         let end = match &mut self.form {
-            Form::Number(numbers) => number(record, at, *numbers, content),
+            Form::TwoSteps(steps) => return in_two_steps(record, at, steps, column),
+            _ if text.get(at) == Some(&b'n') => None,
             Form::Decimal(numbers, column) => decimal(record, at, *numbers, *column, content),
             Form::Text => string(text, at, content),
             Form::EmptyText if text.get(at..at + 2) == Some(b"\"\"") => string(text, at, content),
             Form::Mixed if text.get(at) == Some(&b'"') => string(text, at, content),
             Form::Mixed => word_as_text(text, at, content),
-            Form::Time(_, hour, _)
-                if content.is_none()
-                    && let Some(end) = hour.end(text, at) =>
-            {
-                Some(end)
-            }
-            Form::Time(times, hour, timestamps) => {
-                time(record, at, *times, hour, timestamps.as_ref(), content)
-            }
-            Form::Boolean => boolean(text, at, content),
+            Form::Time(times, hour, timestamps) => time(record, at, *times, hour, timestamps, content),
             Form::Json => json_text(text, at, content),
-            Form::Object(object) if text.get(at) == Some(&b'{') => Some(nested(record, at, object, content)?),
-            Form::List(item) if text.get(at) == Some(&b'[') => Some(list(record, at, item, content)?),
             Form::Map(value) if text.get(at) == Some(&b'{') => Some(map(record, at, value, content)?),
-            Form::TwoSteps(steps) => return in_two_steps(record, at, steps, column),
             Form::Ignored => return skip(text, at),
             _ => None,
         };
@@ -181,7 +222,7 @@ impl Expected {
     }
 
     /// Reads a value that does not have the expected form: a null, or else with the general code.
-    #[inline(never)]
+    #[inline(always)]
     fn read_other(
         &mut self,
         record: &mut Record<'_>,
@@ -201,8 +242,19 @@ impl Expected {
             column.into_iter().for_each(Column::null);
             return Some(at + length);
         }
+        self.read_with_general_code(record, at, column)
+    }
+
+    #[inline(never)]
+    fn read_with_general_code(
+        &mut self,
+        record: &mut Record<'_>,
+        at: usize,
+        column: Option<&mut Column>,
+    ) -> Option<usize> {
+        let text = record.text;
         if after_space(text, at) > at {
-            return self.read(record, after_space(text, at), column);
+            return self.read_one(record, after_space(text, at), column);
         }
         let mut json = Json::at(text, at);
         let is_covered = |shape: &Shape| shape.covers(&mut json, &mut record.scratch.comparison);
@@ -232,6 +284,24 @@ impl Expected {
         }
         false
     }
+
+    /// Removes the notes of longer numbers, and returns the part of the shape that they have changed.
+    pub(super) fn take_digits(&mut self, longer_numbers: &LongerNumbers) -> Option<Shape> {
+        match &mut self.form {
+            Form::Number(Some(known)) => {
+                longer_numbers.settle(self.longer_numbers.take()?, known);
+                Some(self.shape.insert(Shape::Number(*known)).clone())
+            }
+            Form::Object(object) => {
+                let fields = object.take_digits(longer_numbers);
+                (!fields.0.is_empty()).then_some(Shape::Undeclared(Undeclared { fields, keys_max: 0 }))
+            }
+            Form::List(item) => item.take_digits(longer_numbers).map(Box::new).map(Shape::List),
+            Form::Map(value) => value.take_digits(longer_numbers).map(Box::new).map(Shape::Map),
+            Form::TwoSteps(steps) => steps[0].take_digits(longer_numbers),
+            _ => None,
+        }
+    }
 }
 
 fn skip(text: &[u8], at: usize) -> Option<usize> {
@@ -246,10 +316,11 @@ fn in_two_steps(
     [check, convert]: &mut [Expected; 2],
     column: Option<&mut Column>,
 ) -> Option<usize> {
-    let end = check.read(record, at, None)?;
-    if column.is_none() { Some(end) } else { convert.read(record, at, column) }
+    let end = check.read_one(record, at, None)?;
+    if column.is_none() { Some(end) } else { convert.read_one(record, at, column) }
 }
 
+#[inline(always)]
 fn nested(
     record: &mut Record<'_>,
     at: usize,
@@ -265,8 +336,19 @@ fn nested(
     end
 }
 
-#[inline(never)]
+#[inline(always)]
 fn list(
+    record: &mut Record<'_>,
+    at: usize,
+    item: &mut Expected,
+    content: Option<&mut Content>,
+) -> Option<usize> {
+    dispatch!(record.level, simd => list_with(simd, record, at, item, content))
+}
+
+#[inline(always)]
+fn list_with<S: Simd>(
+    simd: S,
     record: &mut Record<'_>,
     at: usize,
     item: &mut Expected,
@@ -280,7 +362,10 @@ fn list(
             if let Some(lists) = &lists {
                 record.state.add_bytes(lists.width).ok()?;
             }
-            at = after_space(text, item.read(record, at, lists.as_mut().map(|lists| &mut lists.elements))?);
+            at = after_space(
+                text,
+                item.read(simd, record, at, lists.as_mut().map(|lists| &mut lists.elements))?,
+            );
             match text.get(at)? {
                 b',' => at = after_space(text, at + 1),
                 b']' => break,
@@ -301,29 +386,47 @@ fn map(
     value: &mut Expected,
     content: Option<&mut Content>,
 ) -> Option<usize> {
+    dispatch!(record.level, simd => map_with(simd, record, at, value, content))
+}
+
+#[inline(always)]
+fn map_with<S: Simd>(
+    simd: S,
+    record: &mut Record<'_>,
+    at: usize,
+    value: &mut Expected,
+    content: Option<&mut Content>,
+) -> Option<usize> {
     let text = record.text;
     let enclosing = record.scratch.hashes.len();
     let mut maps = if let Some(Content::Maps(maps)) = content { Some(maps) } else { None };
     let mut at = after_space(text, at + 1);
     if text.get(at) != Some(&b'}') {
         loop {
-            let (key, hash, end) = match ascii_text(text, at) {
-                Some(key) => (key, hash_of(text, at + 1..at + 1 + key.len()), at + key.len() + 2),
+            let (hash, end) = with_window!(text, at, window => match ShortText::find(simd, window) {
+                Some(key) => {
+                    if let Some(maps) = &mut maps {
+                        maps.keys.push_short(key).ok()?;
+                    }
+                    (hash_of(window, 1..1 + key.len()), at + key.len() + 2)
+                }
                 None => {
                     let key = &mut record.scratch.text;
                     key.clear();
                     let end = read_string(text, at, Some(key))?;
-                    (key.as_str(), hash_of(key.as_bytes(), 0..key.len()), end)
+                    if let Some(maps) = &mut maps {
+                        maps.keys.push_str(key).ok()?;
+                    }
+                    (hash_of(key.as_bytes(), 0..key.len()), end)
                 }
-            };
-            if let Some(maps) = &mut maps {
+            });
+            if let Some(maps) = &maps {
                 record.state.add_bytes(maps.width).ok()?;
-                maps.keys.push_str(key).ok()?;
             }
             record.scratch.hashes.push(hash);
             let colon = Some(after_space(text, end)).filter(|at| text.get(*at) == Some(&b':'))?;
             let values = maps.as_mut().map(|maps| &mut maps.values);
-            at = after_space(text, value.read(record, after_space(text, colon + 1), values)?);
+            at = after_space(text, value.read(simd, record, after_space(text, colon + 1), values)?);
             match text.get(at)? {
                 b',' => at = after_space(text, at + 1),
                 b'}' => break,

@@ -2,9 +2,11 @@
 //!
 //! Consecutive records are usually from the same hour. One comparison then checks the date, the digits and the zone.
 
+use fearless_simd::Simd;
+
 use crate::values::iso_times::Moment;
 use crate::values::search::{POWERS_OF_TEN, append_digits};
-use crate::values::vectors::Pattern;
+use crate::values::vectors::{Pattern, Window};
 
 /// The positions in a timestamp with its opening quote.
 const MINUTES: usize = "\"2024-05-01T09:".len();
@@ -29,21 +31,21 @@ impl Default for Hour {
 }
 
 impl Hour {
-    /// Returns the end of the string at `at`, if it is a valid timestamp that adds nothing to the type of the earlier one.
+    /// Returns the length of the first string in the window, if it is a valid timestamp that adds nothing to the type of
+    /// the earlier one.
     #[inline(always)]
-    pub(super) fn end(&self, text: &[u8], at: usize) -> Option<usize> {
+    pub(super) fn length<S: Simd>(&self, simd: S, window: &Window) -> Option<usize> {
         let (_, length) = self.known.as_ref()?;
-        self.pattern.is_at(text, at).then_some(at + length)
+        self.pattern.matches(simd, window).then_some(*length)
     }
 
-    /// Like [`Hour::end`], and also returns the timestamp.
+    /// Returns the timestamp that [`Hour::length`] has accepted.
     #[inline(always)]
-    pub(super) fn read(&self, text: &[u8], at: usize) -> Option<(Moment, usize)> {
-        let end = self.end(text, at)?;
+    pub(super) fn moment(&self, window: &Window) -> Option<Moment> {
         let (start, _) = self.known?;
-        let fraction = if self.fraction_digits == 0 { 0 } else { append_digits(0, text, at + FRACTION).0 };
+        let fraction = if self.fraction_digits == 0 { 0 } else { append_digits(0, window, FRACTION).0 };
         let nanos = fraction * POWERS_OF_TEN[9 - self.fraction_digits];
-        Some((start.shifted(seconds_in_hour(&text[at..end]), nanos as u32), end))
+        Some(start.shifted(seconds_in_hour(window), nanos as u32))
     }
 
     /// Notes a valid timestamp that did not match. `quoted` is its text.
@@ -80,9 +82,11 @@ fn seconds_in_hour(quoted: &[u8]) -> i32 {
 #[cfg(test)]
 mod tests {
     use arrow_schema::TimeUnit;
+    use fearless_simd::{Level, dispatch};
     use proptest::prelude::*;
 
     use super::*;
+    use crate::values::vectors::padded;
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(2000))]
@@ -96,12 +100,14 @@ mod tests {
             let earlier = parse(first.as_bytes()).unwrap();
             let mut hour = Hour::default();
             hour.note(first.as_bytes(), earlier);
-            prop_assert_eq!(hour.end(first.as_bytes(), 0), Some(first.len()));
+            let length = |text: &[u8]| dispatch!(Level::new(), simd => hour.length(simd, &padded(text, 0)));
+            prop_assert_eq!(length(first.as_bytes()), Some(first.len()));
             let mut text = first.into_bytes();
             for (at, byte) in changes {
                 text.get_mut(at).into_iter().for_each(|old| *old = byte.as_bytes()[0]);
             }
-            if let Some((found, end)) = hour.read(&text, 0) {
+            if let Some(end) = length(&text) {
+                let found = hour.moment(&padded(&text, 0)).unwrap();
                 let expected = parse(&text).unwrap();
                 prop_assert_eq!((end, text.last()), (text.len(), Some(&b'"')));
                 prop_assert_eq!(earlier.times.and(expected.times), earlier.times);

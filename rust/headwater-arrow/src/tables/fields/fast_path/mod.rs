@@ -20,6 +20,7 @@ mod text;
 
 use arrow_schema::Fields;
 use digits::LongerNumbers;
+use fearless_simd::Level;
 use object::Object;
 
 use super::row::Row;
@@ -33,12 +34,38 @@ use crate::values::vectors::PADDING;
 /// A longer record is not copied, because few of its values are near its end.
 const PADDED_BYTES_MAX: usize = 2 << 10;
 
+/// A record, and the bytes that follow it in memory. They are not part of any result, but make searches fast up to its end.
+#[derive(Clone, Copy)]
+pub(crate) struct Followed<'a> {
+    pub(crate) bytes: &'a [u8],
+    /// Begins with `bytes`.
+    extended: &'a [u8],
+}
+
+impl<'a> Followed<'a> {
+    /// Returns the record with which `buffer` begins.
+    #[inline]
+    pub(crate) fn start_of(buffer: &'a [u8], length: usize) -> Followed<'a> {
+        Followed { bytes: &buffer[..length], extended: &buffer[..buffer.len().min(length + PADDING)] }
+    }
+
+    /// Returns a record that nothing follows.
+    #[inline]
+    pub(crate) fn alone(bytes: &'a [u8]) -> Followed<'a> {
+        Followed { bytes, extended: bytes }
+    }
+}
+
 /// Reads the records that match one schema.
 pub(crate) struct FastPath {
     root: Object,
+    /// The vector instructions of this processor.
+    level: Level,
     scratch: Scratch,
-    /// Has a copy of the record, and then the zeros that make searches fast up to its end.
+    /// Has a copy of a record that too few bytes follow, and then zeros.
     padded: Vec<u8>,
+    /// The numbers that have gained digits, as far as they were taken from the notes of their fields.
+    digits: FieldShapes,
     /// For each set of [`event_keys`] whose keys the root all knows, the indexes of their members.
     event_members: Vec<Vec<usize>>,
     /// How many members the root had when these were looked up.
@@ -60,6 +87,7 @@ struct Scratch {
 /// The record that is being read.
 struct Record<'a> {
     text: &'a [u8],
+    level: Level,
     state: &'a mut RowState,
     scratch: &'a mut Scratch,
 }
@@ -72,8 +100,10 @@ impl FastPath {
         root.ignores_others = ignores_others;
         FastPath {
             root,
+            level: Level::new(),
             scratch: Scratch::default(),
             padded: Vec::new(),
+            digits: FieldShapes::default(),
             event_members: Vec::new(),
             examined_members: 0,
         }
@@ -85,17 +115,32 @@ impl FastPath {
         self.scratch.longer_numbers.are_allowed = are_allowed;
     }
 
-    /// Returns whether the last record, which this path has accepted, has longer numbers. The caller must then pass it
-    /// on to inference, because later records with such numbers are no longer reported.
+    /// Notes that the last record, which this path has accepted, is valid. Returns whether it has longer numbers. Those of
+    /// later records are only found if they are longer still.
     #[inline]
-    pub(crate) fn take_longer_numbers(&mut self) -> bool {
-        self.scratch.longer_numbers.pass_on()
+    pub(crate) fn confirm(&mut self) -> bool {
+        self.scratch.longer_numbers.confirm()
+    }
+
+    /// Returns the shapes of the numbers that have gained digits in confirmed records, since the last call.
+    pub(crate) fn take_digits(&mut self) -> FieldShapes {
+        self.collect_digits();
+        std::mem::take(&mut self.digits)
+    }
+
+    #[cold]
+    fn collect_digits(&mut self) {
+        let longer_numbers = &mut self.scratch.longer_numbers;
+        longer_numbers.is_open = false;
+        if std::mem::take(&mut longer_numbers.has_notes) {
+            self.digits.merge(self.root.take_digits(longer_numbers));
+        }
     }
 
     /// Adds a record to `row`, which has the columns of the fields. Returns false, and adds nothing, if the general
     /// path is needed.
     #[inline]
-    pub(crate) fn read(&mut self, text: &[u8], row: &mut Row, state: &mut RowState) -> bool {
+    pub(crate) fn read(&mut self, text: Followed<'_>, row: &mut Row, state: &mut RowState) -> bool {
         let rows = row.rows;
         let bytes = state.bytes;
         let is_accepted = self.read_root(text, Some(row), state);
@@ -110,7 +155,7 @@ impl FastPath {
 
     /// Returns whether a record is valid and matches the shapes, without converting its values.
     #[inline]
-    pub(crate) fn check(&mut self, text: &[u8], state: &mut RowState) -> bool {
+    pub(crate) fn check(&mut self, text: Followed<'_>, state: &mut RowState) -> bool {
         self.read_root(text, None, state)
     }
 
@@ -126,19 +171,24 @@ impl FastPath {
         self.event_members.iter().any(|set| set.iter().all(|member| root.has_just_read(*member)))
     }
 
-    #[inline]
-    fn read_root(&mut self, text: &[u8], row: Option<&mut Row>, state: &mut RowState) -> bool {
-        self.scratch.hashes.clear();
-        self.scratch.longer_numbers.begin_record();
-        let mut record = Record { text, state, scratch: &mut self.scratch };
-        if text.len() <= PADDED_BYTES_MAX {
-            // No value can have a zero byte, so these end the record as well as its end does.
-            self.padded.clear();
-            self.padded.extend_from_slice(text);
-            self.padded.extend_from_slice(&[0; PADDING]);
-            record.text = &self.padded;
+    #[inline(always)]
+    fn read_root(&mut self, text: Followed<'_>, row: Option<&mut Row>, state: &mut RowState) -> bool {
+        let Followed { bytes, mut extended } = text;
+        if self.scratch.longer_numbers.is_open {
+            self.collect_digits();
         }
-        let end = self.root.read(&mut record, 0, row);
-        end.is_some_and(|end| after_space(text, end) == text.len())
+        if !bytes.starts_with(b"{") {
+            return false;
+        }
+        if extended.len() < bytes.len() + PADDING && bytes.len() <= PADDED_BYTES_MAX {
+            self.padded.clear();
+            self.padded.extend_from_slice(bytes);
+            self.padded.extend_from_slice(&[0; PADDING]);
+            extended = &self.padded;
+        }
+        self.scratch.hashes.clear();
+        let mut record = Record { text: extended, level: self.level, state, scratch: &mut self.scratch };
+        // An incomplete record can continue in the bytes that follow it. It then ends too late.
+        self.root.read(&mut record, 0, row).is_some_and(|end| after_space(bytes, end) == bytes.len())
     }
 }

@@ -1,17 +1,22 @@
 //! Reads the objects whose keys name fields.
 
 use std::collections::HashMap;
+use std::mem::MaybeUninit;
 use std::ops::Range;
 
 use arrow_schema::Fields;
+use fearless_simd::{Simd, dispatch};
 
 use super::Record;
+use super::digits::LongerNumbers;
 use super::expected::Expected;
 use super::text::hash_of;
 use crate::tables::fields::row::Row;
 use crate::types::shape::{FieldShapes, Shape};
 use crate::values::json::{Json, after_space, ascii_text};
-use crate::values::vectors::{Pattern, find_separators};
+use crate::values::vectors::{
+    PADDING, SHORT, ShortText, Window, bytes_at, common_length, find_separators, padded, with_window,
+};
 
 /// The most keys to remember that have neither a column nor a shape.
 const OTHER_KEYS_MAX: usize = 4096;
@@ -22,8 +27,7 @@ const SLOTS_PER_MEMBER: usize = 8;
 /// How many slots a search looks at. The hash is easy to attack, so the general path gets the keys that need more.
 const PROBES_MAX: usize = 16;
 const FREE: u32 = u32::MAX;
-/// Keys up to this length, with their spaces, are compared in one step.
-const PATTERN_BYTES: usize = 32;
+const NO_MEMBER: usize = usize::MAX;
 /// The order of the keys is checked again after this many objects.
 const ORDER_WINDOW: u64 = 16;
 /// If it has kept changing, this many objects are read in any order.
@@ -52,7 +56,6 @@ pub(super) struct Object {
 
 struct Member {
     name: Box<str>,
-    hash: u64,
     /// From the opening quote on.
     key: Key,
     /// From the comma or the brace on.
@@ -78,46 +81,57 @@ enum Search {
 
 /// The text of a key up to its value.
 struct Key {
-    /// Empty until a record has had the key.
-    text: Vec<u8>,
-    start: Pattern<PATTERN_BYTES>,
+    /// Its first bytes, and then zeros.
+    start: [u8; SHORT],
+    /// `usize::MAX` until a record has had the key.
+    length: usize,
+    /// Its other bytes.
+    rest: Box<[u8]>,
 }
 
 impl Key {
-    fn new(text: &[u8]) -> Key {
-        Key { text: text.to_vec(), start: Pattern::new(text) }
+    fn unknown() -> Key {
+        Key { start: [0; SHORT], length: usize::MAX, rest: Box::default() }
     }
 
     fn set(&mut self, text: &[u8]) {
-        if text != self.text && text.len() <= KEY_BYTES_MAX {
-            text.clone_into(&mut self.text);
-            self.start = Pattern::new(text);
+        if text.len() <= KEY_BYTES_MAX {
+            self.start = padded(text, 0);
+            self.length = text.len();
+            self.rest = text.get(SHORT..).unwrap_or_default().into();
         }
     }
 
+    /// Returns whether the key is at `at`, where `window` begins. It has no zero bytes, so it ends within the text.
     #[inline(always)]
-    fn is_at(&self, text: &[u8], at: usize) -> bool {
-        match self.text.len() {
-            // A key has no zero bytes, so it cannot match beyond the end of the text.
-            1..=PATTERN_BYTES => self.start.is_at(text, at),
-            0 => false,
-            _ => text[at..].starts_with(&self.text),
-        }
+    fn is_at<S: Simd>(&self, simd: S, window: &Window, text: &[u8], at: usize) -> bool {
+        let common = common_length(simd, window, &self.start);
+        common >= self.length || common == SHORT && self.has_rest_at(text, at + SHORT)
+    }
+
+    #[inline(never)]
+    fn has_rest_at(&self, text: &[u8], at: usize) -> bool {
+        !self.rest.is_empty() && text[at..].starts_with(&self.rest)
     }
 }
 
 impl Member {
-    /// Reads its value at `at`, and returns the end. Adds one to `filled` if the value goes into a column.
+    /// Reads its value at `at`, where `window` begins, and returns the end. Adds one to `filled` if the value goes into a
+    /// column.
     #[inline(always)]
-    fn read(
+    fn read<S: Simd>(
         &mut self,
+        simd: S,
         record: &mut Record<'_>,
         at: usize,
+        window: &Window,
         row: Option<&mut Row>,
         filled: &mut usize,
     ) -> Option<usize> {
-        let Some((column, row)) = self.column.zip(row) else { return self.value.read(record, at, None) };
-        let end = self.value.read(record, at, Some(row.column(column)))?;
+        let Some((column, row)) = self.column.zip(row) else {
+            return self.value.read_window(simd, record, at, window, None);
+        };
+        let end = self.value.read_window(simd, record, at, window, Some(row.column(column)))?;
         record.state.end_field(&self.name);
         *filled += 1;
         Some(end)
@@ -161,9 +175,8 @@ impl Object {
         let index = self.members.len();
         self.members.push(Member {
             name: name.into(),
-            hash: hash_of(name.as_bytes(), 0..name.len()),
-            key: Key::new(b""),
-            spaced_key: Key::new(b""),
+            key: Key::unknown(),
+            spaced_key: Key::unknown(),
             next: index + 1,
             column,
             seen_in: 0,
@@ -176,30 +189,30 @@ impl Object {
             unplaced = 0..=index;
         }
         for member in unplaced {
-            if let Search::Free(slot) = self.search(self.members[member].hash, |_| false) {
+            if let Search::Free(slot) = self.search_name(&self.members[member].name) {
                 self.slots[slot] = member as u32;
             }
         }
         index
     }
 
-    /// Looks for the member with this hash that `is_wanted`.
+    /// Returns the slots in which a member with this hash can be, in order.
     #[inline(always)]
-    fn search(&self, hash: u64, is_wanted: impl Fn(&Member) -> bool) -> Search {
-        for probe in 0..PROBES_MAX {
-            let slot = (hash as usize).wrapping_add(probe) & (self.slots.len() - 1);
+    fn slots_of(&self, hash: u64) -> impl Iterator<Item = usize> + use<> {
+        let mask = self.slots.len() - 1;
+        (0..PROBES_MAX).map(move |probe| (hash as usize).wrapping_add(probe) & mask)
+    }
+
+    fn search_name(&self, name: &str) -> Search {
+        for slot in self.slots_of(hash_of(name.as_bytes(), 0..name.len())) {
             let index = self.slots[slot] as usize;
             match self.members.get(index) {
                 None => return Search::Free(slot),
-                Some(member) if member.hash == hash && is_wanted(member) => return Search::Found(index),
+                Some(member) if *member.name == *name => return Search::Found(index),
                 Some(_) => {}
             }
         }
         Search::TooManyProbes
-    }
-
-    fn search_name(&self, name: &str) -> Search {
-        self.search(hash_of(name.as_bytes(), 0..name.len()), |member| *member.name == *name)
     }
 
     #[inline]
@@ -221,45 +234,94 @@ impl Object {
         self.members[member].seen_in == self.count
     }
 
-    /// Reads the object at `at`, and returns its end. After `None`, `row` may have a part of it.
+    /// See [`Expected::take_digits`].
+    pub(super) fn take_digits(&mut self, longer_numbers: &LongerNumbers) -> FieldShapes {
+        let of_member = |member: &mut Member| {
+            member.value.take_digits(longer_numbers).map(|shape| (member.name.to_string(), shape))
+        };
+        FieldShapes(self.members.iter_mut().filter_map(of_member).collect())
+    }
+
+    /// Reads the object whose brace is at `at`, and returns its end. After `None`, `row` may have a part of it.
+    #[inline(always)]
     pub(super) fn read(
         &mut self,
+        record: &mut Record<'_>,
+        at: usize,
+        row: Option<&mut Row>,
+    ) -> Option<usize> {
+        self.count += 1;
+        if self.count < self.any_order_until {
+            return self.read_in_any_order(record, at, row);
+        }
+        self.read_key_by_key(record, at, row)
+    }
+
+    #[inline(never)]
+    fn read_in_any_order(
+        &mut self,
+        record: &mut Record<'_>,
+        at: usize,
+        row: Option<&mut Row>,
+    ) -> Option<usize> {
+        let Some(end) = dispatch!(record.level, simd => self.locate_members(simd, record, at)) else {
+            return self.read_key_by_key(record, at, row);
+        };
+        dispatch!(record.level, simd => self.read_located(simd, record, row)).map(|()| end)
+    }
+
+    #[inline(always)]
+    fn read_key_by_key(
+        &mut self,
+        record: &mut Record<'_>,
+        at: usize,
+        row: Option<&mut Row>,
+    ) -> Option<usize> {
+        dispatch!(record.level, simd => self.read_members(simd, record, at, row))
+    }
+
+    #[inline(always)]
+    fn read_members<S: Simd>(
+        &mut self,
+        simd: S,
         record: &mut Record<'_>,
         at: usize,
         mut row: Option<&mut Row>,
     ) -> Option<usize> {
         let text = record.text;
-        if text.get(at) != Some(&b'{') {
-            return None;
-        }
-        self.count += 1;
-        if self.count < self.any_order_until
-            && let Some(end) = self.locate_members(record, at)
-        {
-            return self.read_located(record, row).map(|()| end);
-        }
         let mut at = at + 1;
-        let mut previous = None;
-        let mut expected = self.first;
+        let count = self.count;
+        let mut previous = NO_MEMBER;
+        let mut index = self.first;
         let mut keys = 0;
         let mut filled = 0;
         let end = loop {
-            let (index, start) = match self.members.get(expected) {
-                Some(member) if member.spaced_key.is_at(text, at) => {
-                    (expected, at + member.spaced_key.text.len())
+            let mut spare = MaybeUninit::uninit();
+            let mut bytes: &[u8; PADDING] = bytes_at(text, at, &mut spare);
+            let (member, key_length) = match self.members.get_mut(index) {
+                Some(member)
+                    if common_length(simd, bytes, &member.spaced_key.start) >= member.spaced_key.length =>
+                {
+                    let length = member.spaced_key.length;
+                    (member, length)
                 }
                 _ if keys == 0 && text.get(after_space(text, at)) == Some(&b'}') => {
                     break after_space(text, at);
                 }
-                _ => self.find(record, at, previous)?,
+                _ => {
+                    (index, at) = self.find(record, at, previous, index)?;
+                    bytes = bytes_at(text, at, &mut spare);
+                    (&mut self.members[index], 0)
+                }
             };
-            let member = &mut self.members[index];
-            if std::mem::replace(&mut member.seen_in, self.count) == self.count {
+            if std::mem::replace(&mut member.seen_in, count) == count {
                 return None;
             }
-            let mut end = member.read(record, start, row.as_deref_mut(), &mut filled)?;
-            previous = Some(index);
-            expected = member.next;
+            let window = bytes[key_length..].first_chunk()?;
+            let mut end =
+                member.read(simd, record, at + key_length, window, row.as_deref_mut(), &mut filled)?;
+            previous = index;
+            index = member.next;
             keys += 1;
             if text.get(end) != Some(&b',') {
                 end = after_space(text, end);
@@ -296,24 +358,24 @@ impl Object {
     /// to be read key by key, for example because one is new.
     ///
     /// No step waits for the one before, and no branch depends on the order of the keys.
-    #[inline(never)]
-    fn locate_members(&mut self, record: &mut Record<'_>, mut at: usize) -> Option<usize> {
+    #[inline(always)]
+    fn locate_members<S: Simd>(&mut self, simd: S, record: &mut Record<'_>, mut at: usize) -> Option<usize> {
         let text = record.text;
         let separators = &mut record.scratch.separators;
         separators.clear();
-        find_separators(text, at, separators).filter(|()| separators.len() <= self.keys_max)?;
+        find_separators(simd, text, at, separators).filter(|()| separators.len() <= self.keys_max)?;
         self.present.clear();
         self.present.resize(self.members.len().div_ceil(64), 0);
         for &separator in separators.iter() {
             let quote = after_space(text, at + 1);
-            let index = self.member_at(text, quote)?;
+            let index = self.member_at(simd, text, quote)?;
             let member = &mut self.members[index];
             let bit = 1 << (index % 64);
             if self.present[index / 64] & bit != 0 {
                 return None;
             }
             self.present[index / 64] |= bit;
-            member.place = quote + member.key.text.len()..separator;
+            member.place = quote + member.key.length..separator;
             at = separator;
         }
         (text[at] == b'}').then_some(at + 1)
@@ -321,15 +383,23 @@ impl Object {
 
     /// Reads the values that [`Object::locate_members`] has found. Their order is that of the members, so the processor
     /// can predict their types.
-    #[inline(never)]
-    fn read_located(&mut self, record: &mut Record<'_>, mut row: Option<&mut Row>) -> Option<()> {
+    #[inline(always)]
+    fn read_located<S: Simd>(
+        &mut self,
+        simd: S,
+        record: &mut Record<'_>,
+        mut row: Option<&mut Row>,
+    ) -> Option<()> {
         let mut filled = 0;
         for (word, mut bits) in self.present.iter().copied().enumerate() {
             while bits != 0 {
                 let member = &mut self.members[64 * word + bits.trailing_zeros() as usize];
                 bits &= bits - 1;
                 member.seen_in = self.count;
-                let end = member.read(record, member.place.start, row.as_deref_mut(), &mut filled)?;
+                let start = member.place.start;
+                let end = with_window!(record.text, start, window => {
+                    member.read(simd, record, start, window, row.as_deref_mut(), &mut filled)
+                })?;
                 if end != member.place.end && after_space(record.text, end) != member.place.end {
                     return None;
                 }
@@ -343,33 +413,54 @@ impl Object {
 
     /// Returns the member whose key begins at `quote`, if that is written as before.
     #[inline(always)]
-    fn member_at(&self, text: &[u8], quote: usize) -> Option<usize> {
-        let name = ascii_text(text, quote)?;
-        let hash = hash_of(text, quote + 1..quote + 1 + name.len());
-        let is_wanted = |member: &Member| member.key.is_at(text, quote);
-        if let Search::Found(index) = self.search(hash, is_wanted) { Some(index) } else { None }
+    fn member_at<S: Simd>(&self, simd: S, text: &[u8], quote: usize) -> Option<usize> {
+        with_window!(text, quote, window => {
+            let hash = match ShortText::find(simd, window) {
+                Some(name) => hash_of(window, 1..1 + name.len()),
+                None => hash_of_long(text, quote)?,
+            };
+            for slot in self.slots_of(hash) {
+                let index = self.slots[slot] as usize;
+                if self.members.get(index)?.key.is_at(simd, window, text, quote) {
+                    return Some(index);
+                }
+            }
+            None
+        })
     }
 
-    /// Reads an unexpected key, and expects it after `previous` from now on. Returns its member and where its value is.
+    /// Reads a key that is long, or not the `expected` one. It is expected after `previous` from now on. Returns its member
+    /// and where its value is.
     #[inline(never)]
     fn find(
         &mut self,
         record: &mut Record<'_>,
         at: usize,
-        previous: Option<usize>,
+        previous: usize,
+        expected: usize,
     ) -> Option<(usize, usize)> {
-        let quote = after_space(record.text, at);
-        let (index, start) = match self.member_at(record.text, quote) {
-            Some(index) => (index, quote + self.members[index].key.text.len()),
-            None => self.learn_key(record, quote)?,
-        };
-        let spaced_key = &mut self.members[index].spaced_key;
-        if !spaced_key.is_at(record.text, at) {
-            spaced_key.set(&record.text[at..start]);
+        let text = record.text;
+        if let Some(Member { spaced_key: key, .. }) = self.members.get(expected)
+            && text[at..].starts_with(&key.start)
+            && key.has_rest_at(text, at + SHORT)
+        {
+            return Some((expected, at + key.length));
         }
+        let quote = after_space(text, at);
+        let (index, start) = dispatch!(record.level, simd => {
+            let (index, start) = match self.member_at(simd, text, quote) {
+                Some(index) => (index, quote + self.members[index].key.length),
+                None => self.learn_key(record, quote)?,
+            };
+            let spaced_key = &mut self.members[index].spaced_key;
+            if !with_window!(text, at, window => spaced_key.is_at(simd, window, text, at)) {
+                spaced_key.set(&text[at..start]);
+            }
+            Some((index, start))
+        })?;
         self.misses_in_window += 1;
-        match previous {
-            Some(previous) => self.members[previous].next = index,
+        match self.members.get_mut(previous) {
+            Some(previous) => previous.next = index,
             None => self.first = index,
         }
         Some((index, start))
@@ -398,12 +489,18 @@ impl Object {
     }
 }
 
+/// Returns the hash of the key at `quote`, if it is ASCII without escapes.
+#[inline(never)]
+fn hash_of_long(text: &[u8], quote: usize) -> Option<u64> {
+    Some(hash_of(text, quote + 1..quote + 1 + ascii_text(text, quote)?.len()))
+}
+
 #[cfg(test)]
 mod tests {
     use arrow_schema::{DataType, Field};
 
     use super::*;
-    use crate::tables::fields::fast_path::FastPath;
+    use crate::tables::fields::fast_path::{FastPath, Followed};
     use crate::tables::fields::row_state::RowState;
 
     #[test]
@@ -414,7 +511,11 @@ mod tests {
         let mut path = FastPath::new(&fields, None, true);
         let mut row = Row::new(&fields).unwrap();
         let mut read = |name: &str| {
-            path.read(format!("{{{name:?}:1}}").as_bytes(), &mut row, &mut RowState::unlimited())
+            path.read(
+                Followed::alone(format!("{{{name:?}:1}}").as_bytes()),
+                &mut row,
+                &mut RowState::unlimited(),
+            )
         };
         assert!(read(&names[PROBES_MAX - 1]) && !read(&names[PROBES_MAX]));
     }

@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use fearless_simd::{Level, Simd, dispatch};
+
 use crate::values::decimal::Decimal;
 use crate::values::json::{Json, after_space, ascii_text, escape};
 use crate::values::search::{eight_bytes, plain_end, utf8};
@@ -15,6 +17,7 @@ const DEPTH_MAX: usize = 32;
 pub(super) fn hash_of(text: &[u8], Range { mut start, end }: Range<usize>) -> u64 {
     // Any odd number with well mixed bits will do. This one is 2^64 divided by the golden ratio.
     const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
+    const ONES_AND_ZEROS: &[u8] = [[u8::MAX; 16], [0; 16]].as_flattened();
     let mix = |hash: u64, bytes: u64| {
         let product = u128::from(hash ^ bytes) * u128::from(FACTOR);
         product as u64 ^ (product >> 64) as u64
@@ -25,13 +28,18 @@ pub(super) fn hash_of(text: &[u8], Range { mut start, end }: Range<usize>) -> u6
         start += 8;
     }
     // Most keys have up to sixteen bytes, and their hash has no branch that depends on their length.
-    let mask = u128::MAX.checked_shr(128 - 8 * (end - start) as u32).unwrap_or(0);
-    mix(mix(hash, eight_bytes(text, start) & mask as u64), eight_bytes(text, start + 8) & (mask >> 64) as u64)
+    let masks = &ONES_AND_ZEROS[16 - (end - start)..];
+    let masked = |at| eight_bytes(text, start + at) & eight_bytes(masks, at);
+    mix(mix(hash, masked(0)), masked(8))
 }
 
 /// Reads the string at `at` and resolves its escapes. Returns its end.
-#[inline]
-pub(super) fn read_string(text: &[u8], at: usize, mut out: Option<&mut String>) -> Option<usize> {
+pub(super) fn read_string(text: &[u8], at: usize, out: Option<&mut String>) -> Option<usize> {
+    dispatch!(Level::new(), simd => read_string_with(simd, text, at, out))
+}
+
+#[inline(always)]
+fn read_string_with<S: Simd>(simd: S, text: &[u8], at: usize, mut out: Option<&mut String>) -> Option<usize> {
     let mut at = (text.get(at) == Some(&b'"')).then_some(at + 1)?;
     loop {
         let plain = match *text.get(at)? {
@@ -44,7 +52,7 @@ pub(super) fn read_string(text: &[u8], at: usize, mut out: Option<&mut String>) 
             }
             ..b' ' => return None,
             0x80.. => utf8(&text[at..plain_end(text, at)])?,
-            _ => plain_ascii(text, at),
+            _ => plain_ascii(simd, text, at),
         };
         out.iter_mut().for_each(|out| out.push_str(plain));
         at += plain.len();
