@@ -1,12 +1,14 @@
 //! Finds a text in upper or lower case, in linear time. JSON is searched as it reads: `M\u00fcnchen` is `München`.
 
-use memchr::memchr;
+use memchr::{memchr, memchr_iter};
 use regex::bytes::{Regex, RegexBuilder};
 
 pub(crate) struct Text {
     pattern: Regex,
     /// Whether the user has typed a backslash, and so may be looking for an escape.
     has_backslash: bool,
+    /// Whether a short escape, such as `\n`, can stand for a part of the text.
+    has_escapable: bool,
 }
 
 impl Text {
@@ -15,12 +17,15 @@ impl Text {
         let pattern = RegexBuilder::new(&format!("{}|{resolved}", regex::escape(text)))
             .case_insensitive(true)
             .build()?;
-        Ok(Self { pattern, has_backslash: text.contains('\\') })
+        let has_escapable = text.contains(|char| matches!(char, ..' ' | '"' | '\\' | '/'));
+        Ok(Self { pattern, has_backslash: text.contains('\\'), has_escapable })
     }
 
     pub(crate) fn is_in(&self, bytes: &[u8]) -> bool {
-        if memchr(b'\\', bytes).is_none() {
-            return self.pattern.is_match(bytes);
+        let is_in_bytes = self.pattern.is_match(bytes);
+        let may_change = |at: usize| is_in_bytes || self.has_escapable || bytes.get(at + 1) == Some(&b'u');
+        if !memchr_iter(b'\\', bytes).any(may_change) {
+            return is_in_bytes;
         }
         // Other text can contain JSON, as a log line does, but also a path like `C:\temp`.
         let is_json = || serde_json::from_slice::<serde::de::IgnoredAny>(bytes).is_ok();
@@ -30,7 +35,7 @@ impl Text {
             || memchr(b'\\', &text).is_some()
                 && bytes.windows(3).any(|three| three == br#"{\""#)
                 && self.pattern.is_match(&unescaped(&text))
-            || self.pattern.is_match(bytes) && (self.has_backslash || !is_json())
+            || is_in_bytes && (self.has_backslash || !is_json())
     }
 }
 
