@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
+use arrow_schema::Fields;
 use headwater_record::RecordId;
 
 use super::error::ScanError;
@@ -118,9 +119,11 @@ impl<'a> InferenceScan<'a> {
             partitions_begun: 0,
             read_cache,
             are_workers_stale: false,
+            decoded_fields: None,
         };
         pass.read(Pipeline::new(pieces, plan), source)?;
         let Pass { mut inferrer, mut summary, .. } = pass;
+        read_cache.join_thin_rows(plan.limits).map_err(DecodeError::from)?;
         // Records outside a restricted scan may show which Protobuf message the topic holds.
         let is_whole_topic = plan.whole_topic().is_none();
         inferrer.add_subjects(is_whole_topic)?;
@@ -227,6 +230,8 @@ struct Pass<'a, 'b> {
     read_cache: &'a mut ReadCache,
     /// Whether the types or the columns to decode have changed since the workers were created.
     are_workers_stale: bool,
+    /// The selected fields, if they may have changed in the last piece.
+    decoded_fields: Option<Fields>,
 }
 
 impl Pass<'_, '_> {
@@ -260,6 +265,9 @@ impl Pass<'_, '_> {
                     let mut results = std::iter::from_fn(|| worker.next().transpose());
                     self.add_piece(&piece, last_record, &mut results)?;
                 }
+            }
+            if let Some(fields) = self.decoded_fields.take() {
+                pipeline.pieces.set_columns(&fields);
             }
             if self.are_workers_stale {
                 self.are_workers_stale = false;
@@ -398,8 +406,9 @@ impl Pass<'_, '_> {
             self.inferrer.columns().len(),
             changed_or_bad,
         )?;
-        let is_current =
-            |decoded: &CachedRows| decoded.selection.fields(self.inferrer.inferred) == decoded.fields;
+        self.decoded_fields =
+            self.selection.as_ref().map(|selection| selection.fields(self.inferrer.inferred));
+        let is_current = |decoded: &CachedRows| self.decoded_fields.as_ref() == Some(&decoded.fields);
         let has_all_bad_rows = |decoded: &CachedRows| decoded.malformed.len() as u64 == bad_count;
         Ok(decoded.filter(|decoded| has_all_bad_rows(decoded) && !may_have_misfits && is_current(decoded)))
     }

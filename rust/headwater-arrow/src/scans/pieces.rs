@@ -1,12 +1,14 @@
 //! Cuts the ranges of a pass into pieces, which any thread can decode.
 //!
 //! The first piece is small, so that a reader who only wants a few rows gets them at once. Later ones stay small if the
-//! threads find that their records expand much, through compression or thousands of empty columns.
+//! threads find that their records expand much, through compression or thousands of empty columns. Otherwise those of a
+//! wide table are larger, because each piece costs some time for each column.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
+use arrow_schema::{Fields, Schema};
 use headwater_client::checkpoint::{Loss, LossKind};
 use headwater_record::{BatchHeader, BatchView, Compression};
 
@@ -25,6 +27,10 @@ use crate::tables::selection::CachedRows;
 const FIRST_PIECE_BYTES: usize = 256 << 10;
 /// The smallest piece, however much its records expand.
 const PIECE_BYTES_MIN: usize = 16 << 10;
+/// The bytes of a piece for each column, with which decoding takes most of its time. They give it some hundred rows.
+const COLUMN_BYTES: usize = 6 << 10;
+/// For that, a piece can be this many times [`ScanPlan::piece_bytes`].
+const WIDE_FACTOR_MAX: usize = 4;
 /// How many times smaller a piece of compressed batches is.
 const COMPRESSION_RATIO: usize = 4;
 
@@ -62,6 +68,8 @@ pub(super) struct Pieces {
     parts: VecDeque<Part>,
     bytes: usize,
     bytes_max: usize,
+    /// The size that the columns need.
+    bytes_min: usize,
     is_compressed: bool,
     /// The largest piece whose result is expected to stay within the memory budget of a worker.
     fitting_bytes: usize,
@@ -88,6 +96,7 @@ impl Pieces {
             parts,
             bytes: FIRST_PIECE_BYTES.min(bytes_max),
             bytes_max,
+            bytes_min: 0,
             is_compressed: false,
             fitting_bytes: usize::MAX,
             reading: Some(reading),
@@ -110,6 +119,12 @@ impl Pieces {
         // A small result may be mostly spare capacity, so it is no reason for smaller pieces.
         self.fitting_bytes =
             if result_bytes > target_bytes { fitting } else { fitting.max(self.fitting_bytes) };
+    }
+
+    /// Makes the next pieces large enough for the columns of these fields.
+    pub(super) fn set_columns(&mut self, fields: &Fields) {
+        let columns = Schema::new(fields.clone()).flattened_fields().len();
+        self.bytes_min = (columns * COLUMN_BYTES).min(WIDE_FACTOR_MAX * self.bytes_max);
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -151,7 +166,8 @@ impl Pieces {
     }
 
     fn piece_bytes(&self) -> usize {
-        let bytes = if self.is_compressed { self.bytes / COMPRESSION_RATIO } else { self.bytes };
+        let bytes = self.bytes.max(self.bytes_min);
+        let bytes = if self.is_compressed { bytes / COMPRESSION_RATIO } else { bytes };
         bytes.min(self.fitting_bytes)
     }
 

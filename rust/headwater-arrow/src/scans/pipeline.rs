@@ -63,7 +63,7 @@ struct Waiting<W: Worker> {
 pub(super) type Next<W> = Option<(Step, Option<<W as Worker>::Output>)>;
 
 pub(super) struct Pipeline<W: Worker> {
-    pieces: Pieces,
+    pub(super) pieces: Pieces,
     handle: PoolHandle,
     interrupt: Arc<dyn Interrupt>,
     waiting: VecDeque<Waiting<W>>,

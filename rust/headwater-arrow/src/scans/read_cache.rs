@@ -6,12 +6,17 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use arrow_schema::ArrowError;
 use headwater_record::Uuid;
 
 use super::plan::RecordFilter;
 use crate::sources::RawBatches;
+use crate::tables::decoder::BatchLimits;
 use crate::tables::projection::Projection;
 use crate::tables::selection::CachedRows;
+
+/// Rows that are joined need their memory twice for a moment.
+const JOINED_BYTES_MAX: usize = 32 << 20;
 
 /// Fetched batches and decoded rows of one topic. The next pass must have the same `isolation.level`.
 #[derive(Clone, Debug, Default)]
@@ -72,6 +77,36 @@ impl ReadCache {
         self.parts.entry(partition).or_default().push((offsets, Content::Rows(rows)));
     }
 
+    /// Joins consecutive parts with [thin](CachedRows::are_thin) rows into batches within `limits`.
+    pub(super) fn join_thin_rows(&mut self, limits: BatchLimits) -> Result<(), ArrowError> {
+        let bytes_max = limits.bytes.min(limits.decompressed / 8).min(JOINED_BYTES_MAX);
+        for parts in self.parts.values_mut() {
+            let is_thin = |(_, content): &mut (_, Content)| matches!(content, Content::Rows(rows) if matches!(&rows[..], [rows] if rows.are_thin()));
+            let thin = Vec::from_iter(parts.extract_if(.., is_thin));
+            let mut run: Vec<(Range<i64>, CachedRows)> = Vec::new();
+            let mut row_count = 0;
+            let mut bytes = 0;
+            for (offsets, content) in thin {
+                let Content::Rows(mut batches) = content else { continue };
+                let rows = batches.remove(0);
+                let own_bytes = rows.bytes();
+                let follows = run
+                    .last()
+                    .is_some_and(|(before, last)| before.end == offsets.start && last.are_like(&rows));
+                if !follows || row_count + rows.rows > limits.rows || bytes + own_bytes > bytes_max {
+                    parts.extend(joined(std::mem::take(&mut run))?);
+                    row_count = 0;
+                    bytes = 0;
+                }
+                row_count += rows.rows;
+                bytes += own_bytes;
+                run.push((offsets, rows));
+            }
+            parts.extend(joined(run)?);
+        }
+        Ok(())
+    }
+
     /// Splits `ranges` into cached and unread parts. Decoded rows are only used if they match the columns and the
     /// filter in `wanted`.
     pub(super) fn parts(
@@ -114,4 +149,11 @@ impl ReadCache {
         }
         parts
     }
+}
+
+/// Returns one part for consecutive rows; `None` if there are none.
+fn joined(run: Vec<(Range<i64>, CachedRows)>) -> Result<Option<(Range<i64>, Content)>, ArrowError> {
+    let Some(((first, _), (last, _))) = run.first().zip(run.last()) else { return Ok(None) };
+    let rows = CachedRows::concat(&Vec::from_iter(run.iter().map(|(_, rows)| rows)))?;
+    Ok(Some((first.start..last.end, Content::Rows(vec![rows]))))
 }

@@ -139,6 +139,10 @@ impl Scan {
             if batch.is_some() {
                 return Ok(batch);
             }
+            if matches!(current, Current::InDecoder) {
+                // Not before the first piece, which stays small.
+                pipeline.pieces.set_columns(self.plan.projection.schema().fields());
+            }
             let latest_version = decoder.version();
             if *version != latest_version {
                 *version = latest_version;

@@ -10,7 +10,7 @@ use arrow_array::temporal_conversions::{date32_to_datetime, time64ns_to_time};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use chrono::{DateTime, Datelike, Timelike};
-use lexical_core::{FormattedSize, ToLexical};
+use lexical_core::ToLexical;
 
 pub use super::keys::float_key;
 use crate::values::encoding::{DAY, DAYS, SECOND};
@@ -35,7 +35,7 @@ pub fn text(out: &mut Vec<u8>, text: &str) {
 ///
 /// Most strings are short, and a loop over bytes or a call of `memcpy` would take most of their time. So this checks
 /// and copies whole words, of which the last one overlaps the one before it.
-#[inline]
+#[inline(always)]
 fn plain_text(out: &mut Vec<u8>, text: &[u8]) -> bool {
     let length = text.len();
     out.reserve(length + 2);
@@ -121,9 +121,13 @@ fn plain_number(out: &mut Vec<u8>, value: impl zmij::Float) {
     out.extend_from_slice(zmij::Buffer::new().format_finite(value).as_bytes());
 }
 
-fn number(out: &mut Vec<u8>, value: impl ToLexical) {
-    let mut buffer = [0; f64::FORMATTED_SIZE_DECIMAL];
-    out.extend_from_slice(lexical_core::write(value, &mut buffer));
+/// Writes in place, because a copy of the digits would have to wait for each of them.
+#[inline]
+fn number<T: ToLexical>(out: &mut Vec<u8>, value: T) {
+    let start = out.len();
+    out.resize(start + T::FORMATTED_SIZE_DECIMAL, 0);
+    let length = lexical_core::write(value, &mut out[start..]).len();
+    out.truncate(start + length);
 }
 
 /// Appends a time since 1970, with `Z` if it has a time zone.

@@ -87,7 +87,8 @@ pub trait TopicSource: Send {
     }
 
     /// Returns at least one whole batch, beginning with the one that contains or follows the start of `offsets`. That
-    /// start is below the end of the [`Bounds`]. A source that reads a file stops after about `bytes_max` bytes.
+    /// start is below the end of the [`Bounds`]. A source that reads a file stops after about `bytes_max` bytes. One that
+    /// fetches ahead asks for at least as many from now on.
     ///
     /// # Errors
     /// [`SourceError`].

@@ -199,7 +199,8 @@ impl<'a> Inferrer<'a> {
             let mut is_new = false;
             let mut is_bad = false;
             for (index, part_reader) in self.part_readers.iter_mut().enumerate() {
-                let Some((followed, header)) = input.get(index, part_reader.part, row) else { continue };
+                let Some(followed) = input.get(index, row) else { continue };
+                let header = input.header(part_reader.part, row);
                 match self.inferred.add(part_reader, followed.bytes, header)? {
                     Effect::Unchanged => {}
                     Effect::Changed => is_new = true,

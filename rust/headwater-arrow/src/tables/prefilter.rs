@@ -23,7 +23,7 @@ use super::fields::row_state::{RowState, width};
 use super::inferred::Inferred;
 use super::schema_rows::{SchemaRows, SubjectLineage};
 use super::selection::{MalformedRow, Selection};
-use super::value_decoder::{Values, last_header, read_object, schema_header, shortened, values_of};
+use super::value_decoder::{Values, last_header, read_object, schema_header, shortened};
 use crate::formats::changes::Action;
 use crate::formats::connect::may_be_envelope;
 use crate::formats::decoding::Decoding;
@@ -46,7 +46,7 @@ const REBUILD_BYTES_PER_FIELD: usize = 64;
 
 /// The first columns of a batch for inference: the keys or values that it examines, and then the headers.
 pub(super) struct InputColumns<'a> {
-    parts: Vec<&'a dyn Values>,
+    parts: Vec<Values<'a>>,
     headers: Option<&'a ListArray>,
     /// Whether the headers can name schemas.
     uses_registry: bool,
@@ -57,7 +57,7 @@ pub(super) struct InputColumns<'a> {
 impl<'a> InputColumns<'a> {
     pub(super) fn new(batch: &'a RecordBatch, parts: usize, uses_registry: bool) -> InputColumns<'a> {
         let headers = Some(batch.column(parts).as_list()).filter(|lists| !lists.values().is_empty());
-        let parts = batch.columns()[..parts].iter().map(|column| values_of(column)).collect();
+        let parts = batch.columns()[..parts].iter().map(|column| Values::of(column)).collect();
         InputColumns { parts, headers, uses_registry, types: None }
     }
 
@@ -68,18 +68,16 @@ impl<'a> InputColumns<'a> {
         (self.types.replace(types) != Some(types)).then_some(types)
     }
 
-    /// Returns the bytes in the column with this index, and the header with their schema id.
-    #[inline]
-    pub(super) fn get(
-        &self,
-        index: usize,
-        part: Part,
-        row: usize,
-    ) -> Option<(Followed<'a>, Option<SchemaHeader<'a>>)> {
-        Some((
-            self.parts[index].followed(row)?,
-            self.headers.filter(|_| self.uses_registry).and_then(|headers| schema_header(headers, row, part)),
-        ))
+    /// Returns the bytes in the column with this index.
+    #[inline(always)]
+    pub(super) fn get(&self, index: usize, row: usize) -> Option<Followed<'a>> {
+        self.parts[index].followed(row)
+    }
+
+    /// Returns the header with the schema id of a part.
+    #[inline(always)]
+    pub(super) fn header(&self, part: Part, row: usize) -> Option<SchemaHeader<'a>> {
+        schema_header(self.headers.filter(|_| self.uses_registry)?, row, part)
     }
 }
 
@@ -150,7 +148,11 @@ impl Prefilter {
                 }
             }
             for (index, filter) in self.filters.iter_mut().enumerate().filter(|_| !self.is_outdated) {
-                match filter.read(input.get(index, filter.part, row), self.has_untyped) {
+                let Some(followed) = input.get(index, row) else {
+                    filter.json.add_null();
+                    continue;
+                };
+                match filter.read(followed, input.header(filter.part, row), self.has_untyped) {
                     Outcome::Covered => {}
                     Outcome::Candidate => is_candidate = true,
                     Outcome::FirstUntyped => {
@@ -336,13 +338,11 @@ impl PartFilter {
     #[inline(always)]
     fn read(
         &mut self,
-        record: Option<(Followed<'_>, Option<SchemaHeader<'_>>)>,
+        followed: Followed<'_>,
+        header: Option<SchemaHeader<'_>>,
         has_untyped: bool,
     ) -> Outcome {
-        let Some((followed @ Followed { bytes, .. }, header)) = record else {
-            self.json.add_null();
-            return Outcome::Covered;
-        };
+        let bytes = followed.bytes;
         if has_untyped && self.reader.is_plain(bytes, header) {
             if !(self.needs_actions || self.reader.opens_events()) {
                 return self.json.read(followed, bytes);
@@ -467,7 +467,7 @@ impl JsonFilter {
 
     /// Reads a value if the fast path accepts it and it cannot be a change event. Otherwise adds nothing, and returns
     /// false.
-    #[inline]
+    #[inline(always)]
     fn read_unless_event(&mut self, text: Followed<'_>) -> bool {
         self.fast_path.allow_longer_numbers(self.changes.merges_types);
         let Some(row) = &mut self.row else {

@@ -8,7 +8,8 @@ use arrow_array::{
     Array, ArrayRef, BinaryArray, ListArray, MapArray, RecordBatch, RecordBatchOptions, StringArray,
     StructArray, new_null_array,
 };
-use arrow_schema::{DataType, Field, FieldRef, Fields};
+use arrow_schema::{ArrowError, DataType, Field, FieldRef, Fields};
+use arrow_select::concat::concat;
 
 use super::fields::row_state::width;
 use super::inferred::Inferred;
@@ -27,6 +28,9 @@ use crate::types::shape::FieldShapes;
 /// Rows with wider list elements are decoded again, because only the decoder checks the size of a row against its
 /// record.
 const ELEMENT_BYTES_MAX: usize = 4 << 10;
+/// See [`CachedRows::are_thin`]. A reader needs some microseconds for each column of each batch.
+const THIN_COLUMNS_MIN: usize = 64;
+const THIN_ROWS_END: usize = 1024;
 
 /// The columns that a reader will probably ask for. Their names may be unknown so far, and their case is ignored.
 #[derive(Debug)]
@@ -122,6 +126,32 @@ impl CachedRows {
         let malformed =
             self.malformed.iter().map(|bad| size_of_val(bad) + bad.reason.len() + bad.value.len());
         self.records.iter().chain(&self.columns).map(Array::get_array_memory_size).chain(malformed).sum()
+    }
+
+    /// Returns whether the rows are so few that handling each of their many columns takes longer than copying them.
+    pub(crate) fn are_thin(&self) -> bool {
+        self.columns.len() >= THIN_COLUMNS_MIN && self.rows < THIN_ROWS_END && self.malformed.is_empty()
+    }
+
+    /// Returns whether they have the same columns as `other`.
+    pub(crate) fn are_like(&self, other: &CachedRows) -> bool {
+        Arc::ptr_eq(&self.selection, &other.selection)
+            && self.fields == other.fields
+            && self.lineage == other.lineage
+    }
+
+    /// Joins thin rows that are alike. There must be some.
+    pub(crate) fn concat(all: &[&CachedRows]) -> Result<CachedRows, ArrowError> {
+        let joined = |of: fn(&CachedRows) -> &[ArrayRef]| {
+            let column = |at: usize| concat(&Vec::from_iter(all.iter().map(|rows| &*of(rows)[at])));
+            (0..of(all[0]).len()).map(column).collect::<Result<_, _>>()
+        };
+        Ok(CachedRows {
+            rows: all.iter().map(|rows| rows.rows).sum(),
+            records: joined(|rows| &rows.records)?,
+            columns: joined(|rows| &rows.columns)?,
+            ..all[0].clone()
+        })
     }
 
     /// Yields one item per row: its [`MalformedRow`], or `None` if it is valid.

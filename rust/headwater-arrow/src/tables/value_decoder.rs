@@ -104,42 +104,39 @@ pub(crate) struct Version {
     warnings: usize,
 }
 
-/// A sequence of nullable values.
-pub(super) trait Values {
-    fn followed(&self, row: usize) -> Option<Followed<'_>>;
+/// The keys or values in a column of either layout.
+#[derive(Clone, Copy)]
+pub(super) enum Values<'a> {
+    Copied(&'a BinaryArray),
+    Views(&'a BinaryViewArray),
+}
 
-    #[inline]
-    fn get(&self, row: usize) -> Option<&[u8]> {
+impl<'a> Values<'a> {
+    pub(super) fn of(column: &'a dyn Array) -> Values<'a> {
+        column.as_binary_opt().map_or_else(|| Values::Views(column.as_binary_view()), Values::Copied)
+    }
+
+    pub(super) fn get(self, row: usize) -> Option<&'a [u8]> {
         self.followed(row).map(|value| value.bytes)
     }
-}
 
-impl Values for BinaryArray {
-    fn followed(&self, row: usize) -> Option<Followed<'_>> {
-        let start = self.value_offsets()[row] as usize;
-        self.is_valid(row)
-            .then(|| Followed::start_of(&self.value_data()[start..], self.value_length(row) as usize))
-    }
-}
-
-impl Values for BinaryViewArray {
-    fn followed(&self, row: usize) -> Option<Followed<'_>> {
-        let view = ByteView::from(self.views()[row]);
-        self.is_valid(row).then(|| match view.length {
-            ..=MAX_INLINE_VIEW_LEN => Followed::alone(self.value(row)),
-            length => {
-                let buffer = &self.data_buffers()[view.buffer_index as usize];
-                Followed::start_of(&buffer[view.offset as usize..], length as usize)
+    #[inline(always)]
+    pub(super) fn followed(self, row: usize) -> Option<Followed<'a>> {
+        let (buffer, length) = match self {
+            Values::Copied(values) if values.is_valid(row) => (
+                &values.value_data()[values.value_offsets()[row] as usize..],
+                values.value_length(row) as usize,
+            ),
+            Values::Views(values) if values.is_valid(row) => {
+                let ByteView { length, buffer_index, offset, .. } = values.views()[row].into();
+                match length {
+                    ..=MAX_INLINE_VIEW_LEN => (values.value(row), length as usize),
+                    _ => (&values.data_buffers()[buffer_index as usize][offset as usize..], length as usize),
+                }
             }
-        })
-    }
-}
-
-/// Returns the keys or values in a column of either layout.
-pub(super) fn values_of(column: &dyn Array) -> &dyn Values {
-    match column.as_binary_opt::<i32>() {
-        Some(values) => values,
-        None => column.as_binary_view(),
+            _ => return None,
+        };
+        Some(Followed::start_of(buffer, length))
     }
 }
 
@@ -217,7 +214,7 @@ impl ValueDecoder {
             raw: BinaryBuilder::with_capacity(0, 0),
             schemas: self.extras.schemas.then(Default::default),
             actions: Vec::with_capacity(values.len()),
-            values: values_of(values),
+            values: Values::of(values),
             headers,
             state: RowState::default(),
             decoder: self,
@@ -371,7 +368,7 @@ fn is_unchecked_type(typed: &TypedValues, part: Part, checked: &[String], name: 
 /// The typed columns of a batch under construction.
 pub(crate) struct RowsInProgress<'a> {
     decoder: &'a mut ValueDecoder,
-    values: &'a dyn Values,
+    values: Values<'a>,
     headers: Option<&'a ListArray>,
     columns: Row,
     width: usize,
@@ -663,7 +660,7 @@ pub(crate) fn schema_header(headers: &ListArray, row: usize, part: Part) -> Opti
         let pairs = headers.values().as_struct();
         (
             pairs.column(0).as_string::<i32>().value(index).as_bytes(),
-            pairs.column(1).as_binary::<i32>().get(index),
+            Values::Copied(pairs.column(1).as_binary()).get(index),
         )
     };
     SchemaHeader::find(part, (offsets[row] as usize..offsets[row + 1] as usize).map(pair))
@@ -676,7 +673,7 @@ pub(super) fn last_header<'a>(headers: &'a ListArray, row: usize, name: &str) ->
     (offsets[row] as usize..offsets[row + 1] as usize).rev().find_map(|index| {
         let pairs = headers.values().as_struct();
         let has_name = pairs.column(0).as_string::<i32>().value(index) == name;
-        pairs.column(1).as_binary::<i32>().get(index).filter(|_| has_name)
+        Values::Copied(pairs.column(1).as_binary()).get(index).filter(|_| has_name)
     })
 }
 

@@ -10,7 +10,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use fearless_simd::{Level, Simd, dispatch};
+use fearless_simd::{Level, dispatch};
 
 use super::vectors::{self, Missing};
 use super::{numbers, search};
@@ -391,16 +391,10 @@ impl<'a> Json<'a> {
 
 /// Returns the contents of the string at `at`, if it is ASCII without escapes.
 pub(crate) fn ascii_text(text: &[u8], at: usize) -> Option<&str> {
-    dispatch!(Level::new(), simd => ascii_text_with(simd, text, at))
-}
-
-#[inline(always)]
-pub(crate) fn ascii_text_with<S: Simd>(simd: S, text: &[u8], at: usize) -> Option<&str> {
-    // Not `then` with a closure, which the compiler does not inline.
     if text.get(at) != Some(&b'"') {
         return None;
     }
-    let contents = vectors::plain_ascii(simd, text, at + 1);
+    let contents = dispatch!(Level::new(), simd => vectors::plain_ascii(simd, text, at + 1));
     (text.get(at + 1 + contents.len()) == Some(&b'"')).then_some(contents)
 }
 

@@ -193,7 +193,8 @@ impl Numbers {
         Some(Numbers {
             integers,
             longs: integers && integer::<i64>(word).is_some(),
-            doubles: digits.survive_double(word),
+            doubles: Decimal::parse(word, 0).is_some_and(|(number, _)| number.survives_double())
+                || digits.survive_double(word),
             whole_digits: count(digits.first_place + 1),
             scale: count(-digits.last_place),
         })
@@ -358,7 +359,7 @@ mod tests {
                 prop_assert!(number.long().is_none_or(|long| Ok(long) == text.parse()));
                 if let Some((double, survives)) = number.double() {
                     prop_assert_eq!(double.to_bits(), text.parse::<f64>().unwrap().to_bits());
-                    prop_assert!(own.doubles || !survives);
+                    prop_assert!(!survives || Digits::of(text.as_bytes()).survive_double(text.as_bytes()));
                 }
                 if let Some(known) = Numbers::of(other.as_bytes()) {
                     let window = padded(text.as_bytes(), 0);

@@ -47,20 +47,6 @@ fn equal(bytes: u64, byte: u8) -> u64 {
     difference.wrapping_sub(each(1)) & !difference
 }
 
-/// Returns the position of the first quote, backslash or control character from `at` on, or else the end of the text.
-#[inline]
-pub(crate) fn plain_end(text: &[u8], mut at: usize) -> usize {
-    loop {
-        let bytes = eight_bytes(text, at);
-        let controls = bytes.wrapping_sub(each(b' ')) & !bytes;
-        let length = before_first(controls | equal(bytes, b'"') | equal(bytes, b'\\'));
-        if length < 8 {
-            return at + length;
-        }
-        at += 8;
-    }
-}
-
 /// Returns whether one of the bytes is a quote, a backslash or a control character.
 #[inline]
 pub(crate) fn has_special(bytes: [u8; 8]) -> bool {
@@ -109,9 +95,12 @@ pub(crate) fn utf8(bytes: &[u8]) -> Option<&str> {
         steps
     };
     let step = |state: u64, byte: &u8| STEPS[usize::from(*byte)] >> (state & 63);
-    let state = bytes.chunks(32).fold(START, |state, chunk| {
-        if state & 63 == START && chunk.is_ascii() { state } else { chunk.iter().fold(state, step) }
-    });
+    let state = match bytes.len() {
+        ..32 => bytes.iter().fold(START, step),
+        _ => bytes.chunks(32).fold(START, |state, chunk| {
+            if state & 63 == START && chunk.is_ascii() { state } else { chunk.iter().fold(state, step) }
+        }),
+    };
     // SAFETY: only a series of well-formed sequences leads back to the start.
     (state & 63 == START).then(|| unsafe { str::from_utf8_unchecked(bytes) })
 }
@@ -189,8 +178,6 @@ mod long {
         fn searches_agree_with_loops_over_bytes(text in texts(), start in 0usize..40) {
             let start = start.min(text.len());
             let rest = || text[start..].iter();
-            let plain = rest().take_while(|byte| !matches!(byte, ..b' ' | b'"' | b'\\')).count();
-            prop_assert_eq!(plain_end(&text, start), start + plain);
             let found = rest().position(|byte| b"\"\\".contains(byte)).map(|at| start + at);
             prop_assert_eq!(find(&text, start, *b"\"\\"), found);
             let digits = rest().take_while(|byte| byte.is_ascii_digit());

@@ -8,6 +8,8 @@ use std::mem::MaybeUninit;
 use fearless_simd::prelude::*;
 use fearless_simd::{Level, dispatch, i8x32, i8x64, u8x16, u8x32, u8x64};
 
+use super::search::utf8;
+
 /// The bytes that a short search looks at.
 pub(crate) const SHORT: usize = 32;
 /// A search may look at this many bytes from its position on. If the text lacks them, it needs a copy with zeros.
@@ -73,6 +75,24 @@ pub(crate) fn plain_ascii<S: Simd>(simd: S, text: &[u8], start: usize) -> &str {
     };
     // SAFETY: the search ends at the first byte with a high bit, so all earlier ones are ASCII.
     unsafe { str::from_utf8_unchecked(&text[start..end]) }
+}
+
+/// Returns the text from `start` up to the first quote, backslash or control character; `None` if it is not UTF-8.
+#[inline(always)]
+pub(crate) fn plain_text<S: Simd>(simd: S, text: &[u8], start: usize) -> Option<&str> {
+    let ascii = plain_ascii(simd, text, start);
+    let mut at = start + ascii.len();
+    if text.get(at).is_none_or(u8::is_ascii) {
+        return Some(ascii);
+    }
+    let end = loop {
+        let bytes = with_window!(text, at, window => u8x32::from_slice(simd, &window[..SHORT]));
+        match (bytes.simd_lt(b' ') | bytes.simd_eq(b'"') | bytes.simd_eq(b'\\')).to_bitmask() {
+            0 => at += SHORT,
+            bits => break at + bits.trailing_zeros() as usize,
+        }
+    };
+    utf8(&text[start..end])
 }
 
 /// The contents of a string with up to [`SHORT`] bytes of ASCII, and without escapes.
@@ -331,6 +351,15 @@ mod tests {
             let start = start % (text.len() + 1);
             let plain = text[start..].iter().take_while(|byte| !matches!(byte, ..b' ' | b'"' | b'\\' | 0x80..));
             prop_assert_eq!(dispatch!(Level::new(), simd => plain_ascii(simd, &text, start)).len(), plain.count());
+        }
+
+        #[test]
+        fn plain_text_may_have_other_scripts(start in "[a-zé語😀]{0,70}", rest in texts()) {
+            let text = [start.as_bytes(), &rest].concat();
+            let length = text.iter().take_while(|byte| !matches!(byte, ..b' ' | b'"' | b'\\')).count();
+            for level in [Level::baseline(), Level::new()] {
+                prop_assert_eq!(dispatch!(level, simd => plain_text(simd, &text, 0)), str::from_utf8(&text[..length]).ok());
+            }
         }
 
         #[test]

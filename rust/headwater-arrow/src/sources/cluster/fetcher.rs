@@ -100,8 +100,14 @@ impl Fetcher {
         self.shared.queue.lock().has_arrived(partition, offset)
     }
 
-    /// Waits for the batches at the start of `offsets`.
-    pub(super) async fn read(&self, partition: i32, offsets: Range<i64>) -> Result<RawBatches, SourceError> {
+    /// Waits for the batches at the start of `offsets`. Further requests ask for at least `bytes`.
+    pub(super) async fn read(
+        &self,
+        partition: i32,
+        offsets: Range<i64>,
+        bytes: usize,
+    ) -> Result<RawBatches, SourceError> {
+        self.shared.queue.lock().enlarge_requests(bytes);
         loop {
             let result = self.shared.queue.lock().take(partition, &offsets);
             self.shared.wanted.notify_one();

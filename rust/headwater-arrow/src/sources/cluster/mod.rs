@@ -157,7 +157,7 @@ impl ClusterSource {
         // Another source leaves the ranges that this one has announced alone.
         let mut source = ClusterSource::new(self.cluster.clone(), self.topic.clone());
         while !offsets.is_empty() {
-            let raw = source.read(partition, offsets.clone(), usize::MAX, interrupt)?.load()?;
+            let raw = source.read(partition, offsets.clone(), 1, interrupt)?.load()?;
             for batch in batches(&raw.bytes).map_while(Result::ok) {
                 if let Some(first) = first_at_time(&batch, offsets.start, time_ms) {
                     return Ok(Some(first));
@@ -245,14 +245,14 @@ impl TopicSource for ClusterSource {
         &mut self,
         partition: i32,
         offsets: Range<i64>,
-        _: usize,
+        bytes_max: usize,
         interrupt: &dyn Interrupt,
     ) -> Result<Stored, SourceError> {
         let cluster = self.cluster.clone();
         let limit = self.cluster.api_timeout();
         let offset = offsets.start;
         let name = TopicPartition::new(self.topic.name.clone(), partition);
-        let read = self.fetcher().read(partition, offsets);
+        let read = self.fetcher().read(partition, offsets, bytes_max);
         wait(&cluster.runtime, interrupt, async {
             tokio::time::timeout(limit, read).await.unwrap_or_else(|_| {
                 let unreachable = cluster.client().connect_error().map(Arc::unwrap_or_clone);

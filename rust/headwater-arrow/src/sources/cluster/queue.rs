@@ -153,6 +153,11 @@ impl Queue {
         }
     }
 
+    /// Makes further requests at least this large, if the settings allow it.
+    pub(super) fn enlarge_requests(&mut self, bytes: usize) {
+        self.request_bytes = self.request_bytes.max(bytes).min(self.request_bytes_max);
+    }
+
     /// Returns whether [`Queue::take`] has a result for this offset.
     pub(super) fn has_arrived(&self, partition: i32, offset: i64) -> bool {
         let range = self.ranges.iter().find(|range| range.has(partition, offset));
@@ -257,7 +262,7 @@ impl Queue {
         }
         let is_full = 2 * (self.fetched_bytes - bytes_before) >= self.request_bytes;
         if is_full && (self.request_bytes < NEAR_REQUEST_BYTES || DISTANT.contains(&duration)) {
-            self.request_bytes = (2 * self.request_bytes).min(self.request_bytes_max);
+            self.enlarge_requests(2 * self.request_bytes);
         }
     }
 

@@ -24,7 +24,7 @@ use super::error::DecodeError;
 use super::projection::{Column, ColumnSource, Projection};
 use super::requested_types::cast_column;
 use super::survey::Survey;
-use super::value_decoder::{Decoded, Extras, RowsInProgress, Undecodable, ValueDecoder, Version, values_of};
+use super::value_decoder::{Decoded, Extras, RowsInProgress, Undecodable, ValueDecoder, Values, Version};
 use crate::formats::changes::Action;
 use crate::formats::options::Part;
 
@@ -416,7 +416,7 @@ impl Collected {
             _ => return None,
         };
         let is_binary =
-            |row: &usize| values_of(array).get(*row).is_some_and(|bytes| str::from_utf8(bytes).is_err());
+            |row: &usize| Values::of(array).get(*row).is_some_and(|bytes| str::from_utf8(bytes).is_err());
         let row = (0..self.rows).find(is_binary)?;
         let format = format!("{}_format", part.name());
         let reason = "it is not text, unlike those of the sample"

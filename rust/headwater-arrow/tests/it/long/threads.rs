@@ -278,6 +278,38 @@ fn pieces_shrink_if_their_rows_would_not_fit_into_memory() {
 }
 
 #[test]
+fn pieces_grow_with_the_columns() {
+    let rows_of_pieces = |columns: usize| {
+        let schema = Vec::from_iter((0..columns).map(|at| format!("f{at} boolean"))).join(", ");
+        let projection = options(&schema, &["__fields"], None).unwrap().known().unwrap().unwrap();
+        let plan = ScanPlan { projection, piece_bytes: 64 << 10, ..ScanPlan::default() };
+        let values = lines(1000, |_| format!(r#"{{"text":"{}"}}"#, "x".repeat(1000)));
+        let mut batches = Scan::new(plan, topic(&[&values])).unwrap().map(|batch| batch.unwrap().num_rows());
+        [(); 2].map(|()| batches.next().unwrap())
+    };
+    assert_eq!([1, 100].map(rows_of_pieces), [[66, 66], [66, 255]]);
+}
+
+#[test]
+fn few_rows_of_a_wide_table_are_joined_up_to_the_size_of_a_batch() {
+    let members =
+        |at: usize| Vec::from_iter((0..70).map(|column| format!(r#""f{column}":[{at}.5]"#))).join(",");
+    let values = lines(60, |at| if at == 31 { "{".into() } else { format!("{{{}}}", members(at)) });
+    let table = options("", &["__fields", "__offset", "__key"], None).unwrap();
+    check_engines(&table, &values, &[Engine { threads: 2, kept_bytes: ALL, cache: None }]);
+    let limits = BatchLimits { rows: 20, ..BatchLimits::default() };
+    let plan = ScanPlan { piece_bytes: 1, limits, ..ScanPlan::default() };
+    let mut inferred = Inferred::default();
+    let mut read_cache = ReadCache::default();
+    let cache_policy = CachePolicy { rows: true, columns: None, bytes_max: ALL };
+    let inference = InferenceScan { cache_policy, ..InferenceScan::new(&table, &plan) };
+    inference.run(&mut inferred, &mut *topic(&[&values]), &mut read_cache).unwrap();
+    let plan = ScanPlan { projection: table.inferred(&inferred, table.coverage()).unwrap(), ..plan };
+    let scan = Scan::after(plan, topic(&[&values]), &read_cache).unwrap();
+    assert_eq!(Vec::from_iter(scan.map(|batch| batch.unwrap().num_rows())), [3, 18, 9, 3, 18, 9]);
+}
+
+#[test]
 fn a_second_inference_reads_only_new_records() {
     let cache = InferenceCache::default();
     let engine = Engine { threads: 2, kept_bytes: 0, cache: Some(&cache) };

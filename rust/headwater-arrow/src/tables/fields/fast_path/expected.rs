@@ -7,7 +7,7 @@ use super::Record;
 use super::digits::{LongerNumbers, Noted};
 use super::hour::Hour;
 use super::leaves::{
-    ascii_string, boolean, decimal, json_text, number, string, time, time_in_hour, word_as_text,
+    boolean, decimal, json_text, number, plain_string, string, time, time_in_hour, word_as_text,
 };
 use super::object::Object;
 use super::text::{hash_of, read_string};
@@ -168,7 +168,7 @@ impl Expected {
         let content = column.as_deref_mut().map(|column| &mut column.content);
         let length = match &mut self.form {
             Form::Number(numbers) => number(simd, window, numbers, content),
-            Form::Text | Form::Mixed => ascii_string(simd, (record.text, at), window, content),
+            Form::Text | Form::Mixed => plain_string(simd, (record.text, at), window, content),
             Form::Time(_, hour, timestamps) => {
                 time_in_hour(simd, window, hour, timestamps, content, record.state)
             }

@@ -15,10 +15,10 @@ use crate::tables::fields::primitives::Leaf;
 use crate::tables::fields::row_state::RowState;
 use crate::values::decimal::{Mantissa, WideDecimal};
 use crate::values::iso_times::{Moment, Times};
-use crate::values::json::{ascii_text, ascii_text_with};
+use crate::values::json::ascii_text;
 use crate::values::numbers::Numbers;
 use crate::values::time_zone::Zone;
-use crate::values::vectors::{ShortText, Window};
+use crate::values::vectors::{ShortText, Window, plain_text};
 
 #[inline(always)]
 pub(super) fn number<S: Simd>(
@@ -74,9 +74,9 @@ pub(super) fn decimal(
     Some(end)
 }
 
-/// Reads a string of ASCII without escapes. `window` begins at `at`.
+/// Reads a string without escapes. `window` begins at `at`.
 #[inline(always)]
-pub(super) fn ascii_string<S: Simd>(
+pub(super) fn plain_string<S: Simd>(
     simd: S,
     (text, at): (&[u8], usize),
     window: &Window,
@@ -93,7 +93,13 @@ pub(super) fn ascii_string<S: Simd>(
         }
         return Some(short.len() + 2);
     }
-    let long = ascii_text_with(simd, text, at)?;
+    if window[0] != b'"' {
+        return None;
+    }
+    let long = plain_text(simd, text, at + 1)?;
+    if text.get(at + 1 + long.len()) != Some(&b'"') {
+        return None;
+    }
     if let Some(strings) = strings {
         strings.push_str(long).ok()?;
     }

@@ -139,7 +139,7 @@ impl FastPath {
 
     /// Adds a record to `row`, which has the columns of the fields. Returns false, and adds nothing, if the general
     /// path is needed.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn read(&mut self, text: Followed<'_>, row: &mut Row, state: &mut RowState) -> bool {
         let rows = row.rows;
         let bytes = state.bytes;

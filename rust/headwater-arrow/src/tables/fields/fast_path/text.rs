@@ -6,8 +6,8 @@ use fearless_simd::{Level, Simd, dispatch};
 
 use crate::values::decimal::Decimal;
 use crate::values::json::{Json, after_space, ascii_text, escape};
-use crate::values::search::{eight_bytes, plain_end, utf8};
-use crate::values::vectors::plain_ascii;
+use crate::values::search::{eight_bytes, utf8};
+use crate::values::vectors::plain_text;
 
 /// The general code, which is not recursive, reads the values below this level.
 const DEPTH_MAX: usize = 32;
@@ -51,8 +51,7 @@ fn read_string_with<S: Simd>(simd: S, text: &[u8], at: usize, mut out: Option<&m
                 continue;
             }
             ..b' ' => return None,
-            0x80.. => utf8(&text[at..plain_end(text, at)])?,
-            _ => plain_ascii(simd, text, at),
+            _ => plain_text(simd, text, at)?,
         };
         out.iter_mut().for_each(|out| out.push_str(plain));
         at += plain.len();
