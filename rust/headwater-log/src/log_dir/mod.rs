@@ -612,15 +612,21 @@ impl Shared {
         let context = self.context();
         let disk = self.env.disk();
         if disk.exists(folder).map_err(|error| crate::context::read_failed(folder, error))? {
-            let (log, _) = Log::open_in(context.clone(), folder, identity, config, OpenHints::default())?;
-            context.try_sync_dir(&self.directory)?;
+            let (log, _) = Log::open_in(context, folder, identity, config, OpenHints::default())?;
+            self.sync_directory()?;
             return Ok(log);
         }
         disk.create_dir_all(folder).map_err(|error| context.write_failed(folder, "create", error))?;
         let change = self.folder_syncs.changed();
-        let log = Log::create_in(context.clone(), folder, identity, config)?;
-        self.folder_syncs.cover(change, || context.try_sync_dir(&self.directory))?;
+        let log = Log::create_in(context, folder, identity, config)?;
+        self.folder_syncs.cover(change, || self.sync_directory())?;
         Ok(log)
+    }
+
+    /// Makes the names of folders durable. No records depend on them yet, so a full disk is no reason to go offline.
+    fn sync_directory(&self) -> Result<(), StorageError> {
+        let synced = self.env.disk().sync_dir(&self.directory);
+        synced.map_err(|error| self.own_context().write_failed(&self.directory, "fsync", error))
     }
 
     /// Adds a log that was opened. Its offsets are checkpointed from now on.

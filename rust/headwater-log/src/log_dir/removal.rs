@@ -97,7 +97,7 @@ impl Shared {
     /// Makes the new names of these folders durable, and only then starts to delete their files.
     fn finish_moves(&self, removal: Removal, moved: Vec<PathBuf>) -> Result<(), StorageError> {
         if !moved.is_empty() {
-            self.own_context().try_sync_dir(&self.directory)?;
+            self.sync_directory()?;
         }
         for folder in moved.into_iter().filter(|_| removal == Removal::Delete) {
             self.flusher.pacer.remove_folder(folder);
