@@ -66,10 +66,25 @@ def test_the_encoder_stops_at_the_limit(broker, name):
     assert raised.value.code == "MESSAGE_TOO_LARGE"
 
 
-def test_excluded_fields_of_a_model_do_not_count(broker, topic, read_all):
+class Child(Node):
+    parent: object = None
+
+
+class Summary(Node):
+    @pydantic.model_serializer(mode="wrap")
+    def without_anything(self, handler):
+        return handler(self.model_copy(update={"anything": None}))
+
+
+def test_what_pydantic_leaves_out_does_not_count(broker, topic, read_all):
+    family = Node()
+    family.children = [Child(parent=family), Child(parent=family)]
     with headwater.Producer(broker) as producer:
-        producer.produce(topic, Node(text="a", hidden=[TEXT] * 10**6))
-    assert read_all(broker, topic, 1)[0].json() == {"text": "a", "children": [], "anything": None}
+        producer.produce_many(
+            topic, [Node(hidden=[TEXT] * 10**6), Summary(anything=[TEXT] * 10**6), family], partition=0
+        )
+    empty = {"text": "", "children": [], "anything": None}
+    assert [record.json() for record in read_all(broker, topic, 3)] == [empty, empty, empty | {"children": [empty] * 2}]
 
 
 def test_each_call_has_the_limit(broker):

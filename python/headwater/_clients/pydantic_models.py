@@ -41,7 +41,7 @@ class Model(NamedTuple):
     dump: Callable[[Any], bytes]
     # Those that may have a decimal or an infinity without a serializer.
     fields: list[Field]
-    # Those whose values are certainly written as they are, and may be long.
+    # Those that may be long, and that neither an option nor a serializer can shorten.
     sized_fields: Sequence[Field] = ()
     # Whether a value can occur several times in one field. Otherwise, the JSON is about as large as the object.
     has_collections: bool = False
@@ -53,10 +53,9 @@ class Model(NamedTuple):
 def describe(cls: type[Any], fallback: _Fallback) -> Model | None:
     """Returns None unless the class is a model or a dataclass. `fallback` converts what Pydantic cannot write."""
     if issubclass(cls, pydantic.BaseModel):
-        model = _with_fields(_dump_of_model(cls, fallback), cls.__pydantic_core_schema__)
         methods = ("model_dump", "model_dump_json")
         may_hide = any(getattr(cls, name) is not getattr(pydantic.BaseModel, name) for name in methods)
-        return model._replace(sized_fields=(), has_collections=False) if may_hide else model
+        return _with_fields(_dump_of_model(cls, fallback), cls.__pydantic_core_schema__, may_hide=may_hide)
     if not dataclasses.is_dataclass(cls):
         return None
     # A plain dataclass that derives from one of Pydantic inherits a serializer that lacks its own fields.
@@ -113,7 +112,7 @@ def _by_alias(dump: Callable[..., Any], **options: Any) -> Any:
     return dump(**options)
 
 
-def _with_fields(dump: Callable[[Any], bytes], whole: _Schema) -> Model:
+def _with_fields(dump: Callable[[Any], bytes], whole: _Schema, *, may_hide: bool = False) -> Model:
     schemas = _Schemas(whole)
     model = None
     for schema in schemas.parts(whole):
@@ -125,12 +124,13 @@ def _with_fields(dump: Callable[[Any], bytes], whole: _Schema) -> Model:
     if model is None:
         return Model(dump, [])
     config = model.get("config", {})
+    may_hide = may_hide or "serialization" in model
     described = Model(dump, [], keeps_infinity="ser_json_inf_nan" not in config)
     if model.get("root_model"):
         root = Field("root", None, is_in_dict=True)
         if schemas.has_plain_numbers(model["schema"]):
             described.fields.append(root)
-        return _with_sizes(described, schemas, [(root, model["schema"])])
+        return described if may_hide else _with_sizes(described, schemas, [(root, model["schema"])])
 
     members: _Schema = next((part for part in schemas.parts(model["schema"]) if "fields" in part), {"fields": {}})
     is_model = model["type"] == "model"
@@ -148,7 +148,7 @@ def _with_fields(dump: Callable[[Any], bytes], whole: _Schema) -> Model:
     has_extra = is_model and config.get("extra_fields_behavior") == "allow"
     extra = members.get("extras_schema", {"type": "any"})
     described = described._replace(has_extra_fields=has_extra and schemas.has_plain_numbers(extra))
-    return _with_sizes(described, schemas, written)
+    return described if may_hide else _with_sizes(described, schemas, written)
 
 
 def _with_sizes(model: Model, schemas: _Schemas, written: list[tuple[Field, _Schema]]) -> Model:

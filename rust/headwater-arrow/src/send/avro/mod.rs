@@ -121,7 +121,8 @@ impl<'a> AvroRows<'a> {
         let schema = derive::schema(&self.array, latest).map_err(RowProblem::NoSchema)?;
         let write = encode::encoder(&schema, &schema.root, &self.array, self.bytes_max)
             .map_err(RowProblem::NoAvro)?;
-        write(row, &mut Vec::new()).map_err(RowProblem::NoAvro)?;
+        // The size limit includes the schema's id.
+        write(row, &mut vec![0; 1 + size_of::<i32>()]).map_err(RowProblem::NoAvro)?;
         let id = self.registry.register(subject, Schema::Avro(schema))?;
         self.current.encoders.insert(0, (id, write));
         self.current.write(&self.array, self.bytes_max, row, &mut self.buffer);

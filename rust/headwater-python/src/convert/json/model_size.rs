@@ -16,12 +16,13 @@ const BYTES_MIN: usize = 32 << 20;
 
 /// Fails if the JSON of a model would have far more than `bytes_max` bytes.
 pub(super) fn check(object: &Bound<'_, PyAny>, model: &Model, bytes_max: usize) -> Result<(), Failure> {
-    Room { bytes: bytes_max.max(BYTES_MIN), depth: 0 }.model(object, model)
+    Room { bytes: bytes_max.max(BYTES_MIN), path: vec![object.as_ptr().addr()] }.model(object, model)
 }
 
 struct Room {
     bytes: usize,
-    depth: usize,
+    /// The addresses of the values around the current one.
+    path: Vec<usize>,
 }
 
 impl Room {
@@ -33,14 +34,15 @@ impl Room {
     fn value(&mut self, value: &Bound<'_, PyAny>) -> Result<(), Failure> {
         // With the comma.
         self.take(2)?;
-        // Pydantic reports a value that contains itself.
-        if value.is_exact_instance_of::<PyFloat>()
-            || value.is_instance_of::<PyInt>()
-            || self.depth == DEPTH_MAX
-        {
+        if value.is_exact_instance_of::<PyFloat>() || value.is_instance_of::<PyInt>() {
             return Ok(());
         }
-        self.depth += 1;
+        // Pydantic reports a value that contains itself, unless it leaves that field out.
+        let address = value.as_ptr().addr();
+        if self.path.len() == DEPTH_MAX || self.path.contains(&address) {
+            return Ok(());
+        }
+        self.path.push(address);
         match Kind::of(&value.get_type())? {
             Kind::Text => self.take(value.len()?)?,
             Kind::Bytes => self.take(byte_count(value)?)?,
@@ -51,7 +53,7 @@ impl Room {
             Kind::NumpyArray | Kind::ExactNumpyArray => self.take(value.getattr("size")?.extract()?)?,
             _ => {}
         }
-        self.depth -= 1;
+        self.path.pop();
         Ok(())
     }
 
