@@ -2,8 +2,8 @@
 //! way, and can run on any thread.
 //!
 //! A prefilter has a copy of the shapes. Shapes only grow, so a record that adds nothing to an old copy adds nothing to
-//! the current shapes either. Inference therefore reaches the same result from the candidates alone, whichever copy has
-//! found them.
+//! the current shapes either. Inference therefore reaches the same result without those records, whichever copy has found
+//! them.
 //!
 //! Inference processes a candidate before all later records, so the prefilter may add it to its own copy at once.
 //! Otherwise, after a new field or a longer id, every record that was read ahead would be a candidate.

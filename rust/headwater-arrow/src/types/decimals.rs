@@ -5,7 +5,7 @@ use arrow_schema::DataType;
 use super::shape::{FieldShapes, Shape};
 use crate::values::datum::Datum;
 use crate::values::numbers::Numbers;
-use crate::values::scalar::Scalar;
+use crate::values::scalar::{PRECISION_MAX, Scalar};
 
 impl FieldShapes {
     /// Returns the shapes of those decimals in a record that would change their field; `None` if there are none.
@@ -76,10 +76,30 @@ impl Shape {
                 return Shape::Number(numbers.and(Numbers::decimals(scale)));
             }
             (Decimal(..), _) if let Some((digits, scale)) = numbers.decimal() => Decimal(digits, scale),
+            // Only together are the numbers too long. The type must not depend on whether they are merged one by one.
+            (Decimal(..), _) if numbers.whole_digits.max(numbers.scale) <= PRECISION_MAX => {
+                Decimal(PRECISION_MAX, numbers.scale)
+            }
             (_, DataType::Int64) => Long,
             (_, DataType::Decimal128(digits, scale)) => Decimal(digits, scale as u8),
             _ => Double,
         };
         declared.merge(found).map_or(Shape::Mixed, Shape::Declared)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn doubles_give_a_declared_decimal_the_same_type_together_as_one_by_one() {
+        let shapes = ["1.5", "1e25", "1e-20", "1e39", "1e-39"]
+            .map(|text| Shape::Number(Numbers::of(text.as_bytes()).unwrap()));
+        let declared = || Shape::Declared(Scalar::Decimal(10, 2));
+        for (one, other) in shapes.iter().flat_map(|one| shapes.iter().map(move |other| (one, other))) {
+            let together = declared().merge(one.clone().merge(other.clone()));
+            assert_eq!(together, declared().merge(one.clone()).merge(other.clone()), "{one:?} and {other:?}");
+        }
     }
 }

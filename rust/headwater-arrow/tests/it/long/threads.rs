@@ -287,7 +287,7 @@ fn pieces_grow_with_the_columns() {
         let mut batches = Scan::new(plan, topic(&[&values])).unwrap().map(|batch| batch.unwrap().num_rows());
         [(); 2].map(|()| batches.next().unwrap())
     };
-    assert_eq!([1, 100].map(rows_of_pieces), [[66, 66], [66, 255]]);
+    assert_eq!([1, 100].map(rows_of_pieces), [[63, 63], [63, 252]]);
 }
 
 #[test]
