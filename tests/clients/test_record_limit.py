@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import dataclass
+from typing import Annotated
 
 import headwater
 import numpy as np
@@ -78,13 +79,24 @@ class Summary(Node):
 
 def test_what_pydantic_leaves_out_does_not_count(broker, topic, read_all):
     family = Node()
-    family.children = [Child(parent=family), Child(parent=family)]
+    family.children = [Child(parent=[TEXT] * 10**6), Child(parent=family)]
     with headwater.Producer(broker) as producer:
         producer.produce_many(
             topic, [Node(hidden=[TEXT] * 10**6), Summary(anything=[TEXT] * 10**6), family], partition=0
         )
     empty = {"text": "", "children": [], "anything": None}
     assert [record.json() for record in read_all(broker, topic, 3)] == [empty, empty, empty | {"children": [empty] * 2}]
+
+
+@dataclass
+class Cached:
+    cache: Annotated[object, pydantic.Field(exclude=True)]
+
+
+def test_an_excluded_field_of_a_dataclass_in_a_model_does_not_count(broker, topic, read_all):
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, pydantic.RootModel[list[Cached]]([Cached([TEXT] * 10**6)]))
+    assert read_all(broker, topic, 1)[0].json() == [{}]
 
 
 def test_each_call_has_the_limit(broker):
@@ -103,10 +115,10 @@ def test_each_call_has_the_limit(broker):
                 call("large", [value])
 
 
-@pytest.mark.parametrize("value", [TEXT, TEXT.encode()], ids=["text", "bytes"])
+@pytest.mark.parametrize("kind", [pa.string(), pa.binary(), pa.binary(len(TEXT))], ids=str)
 @pytest.mark.parametrize("value_format", ["json", "avro"])
-def test_send_arrow_stops_at_a_row_that_repeats_a_value(broker, value, value_format):
-    repeats = pa.DictionaryArray.from_arrays(np.zeros(10**5, "int8"), [value])
+def test_send_arrow_stops_at_a_row_that_repeats_a_value(broker, kind, value_format):
+    repeats = pa.DictionaryArray.from_arrays(np.zeros(10**5, "int8"), pa.array([TEXT.encode()], kind))
     table = pa.table({"a": pa.ListArray.from_arrays([0, len(repeats)], repeats)})
     with headwater.Producer(broker) as producer, pytest.raises(MisuseError, match=r"(?s)row 0.*too many for a record"):
         producer.send_arrow("large", table, value_format=value_format)

@@ -41,8 +41,9 @@ class Model(NamedTuple):
     dump: Callable[[Any], bytes]
     # Those that may have a decimal or an infinity without a serializer.
     fields: list[Field]
-    # Those that may be long, and that neither an option nor a serializer can shorten.
-    sized_fields: Sequence[Field] = ()
+    # Those that may be long, and that neither an option nor a serializer can shorten. Each has the classes that its type
+    # names, or None if it allows any.
+    sized_fields: Sequence[tuple[Field, list[type] | None]] = ()
     # Whether a value can occur several times in one field. Otherwise, the JSON is about as large as the object.
     has_collections: bool = False
     has_extra_fields: bool = False
@@ -155,13 +156,18 @@ def _with_sizes(model: Model, schemas: _Schemas, written: list[tuple[Field, _Sch
     sized = [
         (field, schema)
         for field, schema in written
-        if "serialization_exclude_if" not in schema
-        and not any(map(_has_own_serializer, schemas.parts(schema)))
-        and not schemas.has_only(_SHORT, schema)
+        if not (any(map(_may_shorten, schemas.parts(schema))) or schemas.has_only(_SHORT, schema))
     ]
     has_collections = not all(schemas.has_only(_SHORT | {"str", "bytes"}, schema) for _, schema in sized)
     return model._replace(
-        sized_fields=[field for field, _ in sized], has_collections=has_collections or model.has_extra_fields
+        sized_fields=[(field, schemas.classes(schema)) for field, schema in sized],
+        has_collections=has_collections or model.has_extra_fields,
+    )
+
+
+def _may_shorten(schema: _Schema) -> bool:
+    return bool(schema.get("serialization_exclude") or schema.get("serialization_exclude_if")) or _has_own_serializer(
+        schema
     )
 
 
@@ -180,6 +186,12 @@ class _Schemas:
         """Returns whether each value is a single one of these types."""
         wrappers = {"model-field", "dataclass-field", "default", "nullable", "union"}
         return all(part["type"] in types | wrappers for part in self.parts(schema))
+
+    def classes(self, schema: _Schema) -> list[type] | None:
+        """Returns the classes that a schema names, or None if it names none and allows any value."""
+        parts = list(self.parts(schema))
+        classes = [part["cls"] for part in parts if part["type"] in ("model", "dataclass")]
+        return classes if classes or not any(part["type"] == "any" for part in parts) else None
 
     def parts(self, schema: _Schema) -> Iterator[_Schema]:
         """Yields a schema and those inside it, but not the fields of Pydantic's classes, which describe themselves."""

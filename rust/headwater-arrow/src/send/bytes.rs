@@ -41,7 +41,7 @@ pub(super) fn is_text(data_type: &DataType) -> bool {
 pub(super) fn without_copies(values: &DataType) -> DataType {
     match values {
         DataType::Utf8 | DataType::LargeUtf8 => DataType::Utf8View,
-        DataType::Binary | DataType::LargeBinary => DataType::BinaryView,
+        DataType::Binary | DataType::LargeBinary | DataType::FixedSizeBinary(_) => DataType::BinaryView,
         other => other.clone(),
     }
 }

@@ -18,7 +18,7 @@ use crate::provided;
 pub(super) struct Model {
     dump: Py<PyAny>,
     fields: Vec<Field>,
-    pub(super) sized_fields: Vec<Field>,
+    pub(super) sized_fields: Vec<(Field, Option<Vec<Py<PyType>>>)>,
     has_collections: bool,
     pub(super) has_extra_fields: bool,
     keeps_infinity: bool,
@@ -167,8 +167,8 @@ impl Search {
 impl Writer {
     pub(super) fn model(&mut self, object: &Bound<'_, PyAny>, model: &Model) -> Result<(), Failure> {
         let py = object.py();
-        if model.has_collections {
-            model_size::check(object, model, self.length_max)?;
+        if model.has_collections && model_size::is_too_large(object, model, self.length_max) {
+            return Err(Failure::too_large());
         }
         let dumped = model.dump.bind(py).call1((object,)).map_err(|error| explained(py, error))?;
         let json: &[u8] = dumped.extract().map_err(PyErr::from)?;
