@@ -1,7 +1,7 @@
-"""Tells the JSON writer how to dump a class of Pydantic, where it may have decimals or infinities, and what makes it long.
+"""Tells the JSON writer how to dump a class of Pydantic, what can make it long, and where it may have odd numbers.
 
-Those numbers keep our form unless they have a serializer of their own, which only the core schema of the class shows. The
-writer imports this module when it first meets such a class.
+Decimals and infinities keep our form unless they have a serializer of their own, which only the core schema of the
+class shows. The writer imports this module when it first meets such a class.
 """
 
 from __future__ import annotations
@@ -41,8 +41,8 @@ class Model(NamedTuple):
     dump: Callable[[Any], bytes]
     # Those that may have a decimal or an infinity without a serializer.
     fields: list[Field]
-    # Those that may be long, and that neither an option nor a serializer can shorten. Each has the classes that its type
-    # names, or None if it allows any.
+    # Those that may be long, and that neither an option nor a serializer can shorten. Each has the classes that its
+    # type names, or None if it allows any.
     sized_fields: Sequence[tuple[Field, list[type] | None]] = ()
     # Whether a value can occur several times in one field. Otherwise, the JSON is about as large as the object.
     has_collections: bool = False

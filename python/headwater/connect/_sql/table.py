@@ -138,7 +138,7 @@ class Table:
             self._database.execute(f"delete from {self._name}")
 
     def parts(self, rows: Rows) -> list[Rows]:
-        """Splits a batch before a new field whose column the table already has, so that earlier rows keep its default."""
+        """Splits a batch before a new field whose column already exists, so that earlier rows keep its default."""
         columns = self._existing.keys() - self._generated
         new = {name for name in rows.names - self.types.keys() if self._database.fold(name) in columns}
         starts = set()
