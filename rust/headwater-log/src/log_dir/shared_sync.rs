@@ -47,7 +47,11 @@ mod tests {
         let [first, second, third] = [(); 3].map(|()| syncs.changed());
         assert!(needs_sync(first));
         let mut during = None;
-        syncs.cover(second, || Ok::<_, ()>(during = Some(syncs.changed()))).unwrap();
+        let sync = || {
+            during = Some(syncs.changed());
+            Ok::<_, ()>(())
+        };
+        syncs.cover(second, sync).unwrap();
         assert!(!needs_sync(third));
         assert!(needs_sync(during.unwrap()));
     }
