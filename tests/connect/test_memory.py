@@ -13,7 +13,7 @@ SIZES = [1] * 20 + [40_000] * 480
 
 @pytest.fixture(autouse=True)
 def small_batches(monkeypatch):
-    for module in ("_sql.database", "_files", "_postgres.source", "_sql.source"):
+    for module in ("_sql.database", "_sql.postgres", "_files", "_postgres.source", "_sql.source"):
         monkeypatch.setattr(f"headwater.connect.{module}.BATCH_BYTES_MAX", 500_000)
 
 
