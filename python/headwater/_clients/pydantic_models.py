@@ -166,9 +166,8 @@ def _with_sizes(model: Model, schemas: _Schemas, written: list[tuple[Field, _Sch
 
 
 def _may_shorten(schema: _Schema) -> bool:
-    return bool(schema.get("serialization_exclude") or schema.get("serialization_exclude_if")) or _has_own_serializer(
-        schema
-    )
+    may_be_left_out = schema.get("serialization_exclude") or schema.get("serialization_exclude_if")
+    return bool(may_be_left_out) or _has_own_serializer(schema)
 
 
 class _Schemas:

@@ -14,9 +14,7 @@ from urllib.parse import parse_qsl, unquote
 
 from headwater._runtime.redaction import rewritten
 from headwater.connect._connector import Connector
-from headwater.connect._sql.database import (
-    Database,
-)
+from headwater.connect._sql.database import Database
 from headwater.connect._sql.postgres import Postgres
 from headwater.connect._sql.sqlite import Sqlite
 
